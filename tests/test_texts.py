@@ -38,7 +38,6 @@ OWN_FILES = {
     "agent/steps/environment_copy.py": "labels that it has written",
     "agent/steps/pip.py": "the marker of an installation, and what pip has written",
     "api/discovery.py": "files of running nodes",
-    "api/openapi.py": "the document in the package",
     "cli/commands.py": "the list of commands in the package",
     "cli/look_up/template.py": "templates in the package",
     "cli/reference.py": "the guide",

@@ -1,19 +1,16 @@
-"""The OpenAPI document of the API.
+"""Makes the OpenAPI document of the API from its declarations.
 
-`scripts/reference` makes it from the declared operations. It ships with the package, because a
-running program may have no docstrings.
+Types and fields are described by their docstrings, so under `python -OO` they have no description.
 """
 
 from __future__ import annotations
 
 import re
 from functools import cache
-from importlib import resources
 from importlib.metadata import version
 from inspect import cleandoc
 from typing import Any
 
-import msgspec
 from msgspec import Struct
 from msgspec.json import schema_components
 
@@ -24,14 +21,6 @@ from peerupgrade.api.structs.base import Error, Request, Response
 # `name: text` below "Attributes:", with its further lines, or "`name`: text" as a whole docstring.
 _ATTRIBUTES = re.compile(r"^(?:    (\w+(?:, \w+)*)|`(\w+)`): (.+(?:\n {8,}\S.*)*)", re.MULTILINE)
 _REF = "#/components/schemas/{name}"
-
-
-def published() -> dict[str, Any]:
-    """Return the document that ships with the package."""
-    file = resources.files("peerupgrade.api") / "openapi.json"
-    found: dict[str, Any] = msgspec.json.decode(file.read_bytes())
-    found["info"]["version"] = version("peerupgrade")
-    return found
 
 
 @cache
@@ -51,7 +40,7 @@ def document() -> dict[str, Any]:
         "openapi": "3.1.0",
         "info": {
             "title": "peerupgrade",
-            "version": "",  # see `published`
+            "version": version("peerupgrade"),
             "description": "API of one node of a cluster. Every node answers for its cluster.",
         },
         "paths": paths,

@@ -153,9 +153,9 @@ class Handlers:
 
     @_answers(Contract.openapi)
     async def _openapi(self, _: NoParameters) -> dict[str, Any]:
-        from peerupgrade.api.openapi import published
+        from peerupgrade.api.openapi import document
 
-        return published()
+        return await asyncio.to_thread(document)
 
     @_answers(Contract.node)
     async def _node(self, _: NoParameters) -> cluster.NodeInfo:

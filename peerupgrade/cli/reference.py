@@ -1,4 +1,4 @@
-"""Writes the tables of the guide, and the OpenAPI document, from the code: `scripts/reference`.
+"""Writes the tables of the guide from the code: `scripts/reference`.
 
 A page has a mark `<!-- table: NAME -->` where a table of `TABLES` belongs. Everything from there to
 `<!-- end -->` is replaced.
@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from inspect import getdoc
 from pathlib import Path
 from typing import Any
-
-import msgspec
 
 from peerupgrade import errors
 from peerupgrade.agent.configuration import DECLARED, variable_name
@@ -41,15 +39,9 @@ def with_tables(text: str) -> str:
 
 
 def write(package: Path) -> None:
-    """Write the tables of all pages of the guide, and the OpenAPI document."""
+    """Write the tables of all pages of the guide."""
     for path in (package / "guide").glob("*.md"):
         path.write_text(with_tables(path.read_text("utf-8")), "utf-8")
-    (package / "api" / "openapi.json").write_bytes(openapi())
-
-
-def openapi() -> bytes:
-    """Return the OpenAPI document as it is written."""
-    return msgspec.json.format(msgspec.json.encode(document()), indent=1) + b"\n"
 
 
 def _rows(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:

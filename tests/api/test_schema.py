@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import subprocess
 import sys
 from asyncio.subprocess import PIPE, STDOUT
 from pathlib import Path
@@ -45,3 +46,13 @@ def test_the_document_describes_every_field_of_a_response():
     assert schemas["Blocker"]["required"] == list(schemas["Blocker"]["properties"])
     assert schemas["SetHold"]["required"] == ["by", "reason"]
     assert "Authorization" not in json.dumps(schemas)
+
+
+def test_without_docstrings_only_descriptions_are_missing():
+    def undescribed(part):
+        return {name: value for name, value in part.items() if name != "description"}
+
+    program = "import json, peerupgrade.api.openapi as api; print(json.dumps(api.document()))"
+    stripped = subprocess.check_output([sys.executable, "-OO", "-c", program])
+    expected = json.loads(json.dumps(document()), object_hook=undescribed)
+    assert json.loads(stripped, object_hook=undescribed) == expected

@@ -10,7 +10,7 @@ import pytest
 
 import peerupgrade
 from peerupgrade.cli.index import index
-from peerupgrade.cli.reference import TABLES, openapi, with_tables
+from peerupgrade.cli.reference import TABLES, with_tables
 from peerupgrade.guide import heading_id, page, topics
 from peerupgrade.guide.html import html_page
 from peerupgrade.sim.checks.coverage import INVARIANTS
@@ -47,11 +47,6 @@ def test_tables_are_as_the_code_has_them(name):
 def test_the_list_of_commands_is_as_the_code_has_it():
     shipped = ROOT / "peerupgrade" / "cli" / "commands.json"
     assert shipped.read_bytes() == index(), "run scripts/reference"
-
-
-def test_the_openapi_document_is_as_the_code_has_it():
-    shipped = ROOT / "peerupgrade" / "api" / "openapi.json"
-    assert shipped.read_bytes() == openapi(), "run scripts/reference"
 
 
 def test_every_table_is_in_the_guide():
