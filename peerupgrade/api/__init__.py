@@ -1,1 +1,1 @@
-"""The HTTP API of a node: one declaration per operation, from which everything else is made."""
+"""The HTTP API of a node: one declaration per endpoint, from which everything else is made."""

@@ -13,9 +13,9 @@ import h11
 import msgspec
 
 from peerupgrade.api.certificates import client_context
+from peerupgrade.api.declare import JSON, Endpoint
+from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.exchange import exchange
-from peerupgrade.api.operation import JSON, Endpoint
-from peerupgrade.api.operations import Contract
 from peerupgrade.api.structs.base import Error
 from peerupgrade.errors import (
     ConfigError,
@@ -45,11 +45,11 @@ class Client(Contract):
         async for event in client.events():
             print(event.event, event.detail)
 
-    Its methods are the operations in `peerupgrade.api.operations`. They raise:
+    Its methods are the endpoints in `peerupgrade.api.endpoints`. They raise:
 
     - `RefusedError`: a rule forbids it.
     - `UnavailableError`: the node, or the store behind it, does not answer.
-    - `NotFoundError`: nothing matches, or the node is too old for the operation.
+    - `NotFoundError`: nothing matches, or the node is too old for the endpoint.
     - `ConfigError`: a parameter or the token is wrong.
     - `NodeError`: the node failed.
 

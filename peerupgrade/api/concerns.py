@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from peerupgrade.api.structs.board import Concern, Headline
-from peerupgrade.api.structs.cluster import Blocker
+from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.reasons.rollout import RolloutCode

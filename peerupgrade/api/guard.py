@@ -17,7 +17,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from peerupgrade.api.operation import JSON, Scope
+from peerupgrade.api.declare import JSON, Scope
 from peerupgrade.api.structs.base import Error
 from peerupgrade.api.tokens import Token
 from peerupgrade.errors import (

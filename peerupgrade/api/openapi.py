@@ -14,8 +14,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.json import schema_components
 
-from peerupgrade.api.operation import EVENT_STREAM, JSON, Endpoint, Scope
-from peerupgrade.api.operations import OPERATIONS
+from peerupgrade.api.declare import EVENT_STREAM, JSON, Endpoint, Scope
+from peerupgrade.api.endpoints import ENDPOINTS
 from peerupgrade.api.structs.base import Error, Request, Response
 
 # `name: text` below "Attributes:", with its further lines, or "`name`: text" as a whole docstring.
@@ -26,14 +26,14 @@ _REF = "#/components/schemas/{name}"
 @cache
 def document() -> dict[str, Any]:
     """Make the OpenAPI 3.1 document."""
-    kinds = {one.request: None for one in OPERATIONS} | {one.response: None for one in OPERATIONS}
+    kinds = {one.request: None for one in ENDPOINTS} | {one.response: None for one in ENDPOINTS}
     structs = [kind for kind in kinds if isinstance(kind, type) and issubclass(kind, Struct)]
     schemas, components = schema_components([Error, *structs], ref_template=_REF)
     refs = dict(zip([Error, *structs], schemas, strict=True))
     _require_all(components)
     _describe_fields(components)
     paths: dict[str, dict[str, Any]] = {}
-    for endpoint in OPERATIONS:
+    for endpoint in ENDPOINTS:
         described = _operation(endpoint, refs, components)
         paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = described
     return {

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from html import escape
 
 from peerupgrade.api.concerns import make_headline
-from peerupgrade.api.structs.cluster import Cluster, Why
 from peerupgrade.api.structs.members import Members
+from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.guide.html import make_document
 
 

@@ -1,4 +1,4 @@
-"""Handlers of the operations: each converts a typed request to a typed response.
+"""Handlers of the endpoints: each converts a typed request to a typed response.
 
 While the store does not answer, responses come from its last snapshot and have `live` false.
 """
@@ -15,17 +15,16 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from peerupgrade import ui
-from peerupgrade.api import operations
 from peerupgrade.api.boards import Boards
+from peerupgrade.api.declare import Call, Stream
+from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
-from peerupgrade.api.operation import Operation, Stream
-from peerupgrade.api.operations import Contract
 from peerupgrade.api.plain_page import plain_page
-from peerupgrade.api.responses import cluster as cluster_responses
-from peerupgrade.api.responses import data as data_responses
+from peerupgrade.api.responses import conversion as data_responses
 from peerupgrade.api.responses import members as member_responses
+from peerupgrade.api.responses import status as cluster_responses
 from peerupgrade.api.responses import upgrade as upgrade_responses
-from peerupgrade.api.structs import cluster, data, members, upgrade
+from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
@@ -66,13 +65,13 @@ R = TypeVar("R")
 
 _HISTORY_PARTS = (1000, 10_000)  # entries to read; the second is all that the store keeps
 
-HANDLERS: dict[str, Callable[..., Any]] = {}  # by the name of the operation
+HANDLERS: dict[str, Callable[..., Any]] = {}  # by the name of the endpoint
 _Handler: TypeAlias = Callable[[Any, Q], Coroutine[Any, Any, R]]
 _Generator: TypeAlias = Callable[[Any, Q], AsyncGenerator[R]]
 
 
-def _answers(declared: Operation[Any, Q, R]) -> Callable[[_Handler[Q, R]], _Handler[Q, R]]:
-    """Decorator: use a method as the handler of an operation."""
+def _answers(declared: Call[Any, Q, R]) -> Callable[[_Handler[Q, R]], _Handler[Q, R]]:
+    """Decorator: use a method as the handler of an endpoint."""
 
     def register(handler: _Handler[Q, R]) -> _Handler[Q, R]:
         HANDLERS[declared.name] = handler
@@ -101,15 +100,15 @@ class Handlers:
     # --- health and state -------------------------------------------------------------------------
 
     @_answers(Contract.live)
-    async def _live(self, _: NoParameters) -> cluster.Live:
-        return cluster.Live(live=self._view.live())
+    async def _live(self, _: NoParameters) -> status.Live:
+        return status.Live(live=self._view.live())
 
     @_answers(Contract.guide)
     async def _guide(self, _: NoParameters) -> str:
         return await asyncio.to_thread(html_page, "index", "guide/")
 
     @_answers(Contract.guide_page)
-    async def _guide_page(self, request: operations.pages.GuidePage) -> str:
+    async def _guide_page(self, request: requests.GuidePage) -> str:
         return await asyncio.to_thread(html_page, request.topic)
 
     @_answers(Contract.ui)
@@ -127,10 +126,10 @@ class Handlers:
 
     @_answers(Contract.ui_plain)
     async def _ui_plain(self, _: NoParameters) -> str:
-        report, status, gossip = await self._view.report(), self._view.status(), self._view.gossip()
+        report, node, gossip = await self._view.report(), self._view.status(), self._view.gossip()
         return plain_page(
-            cluster_responses.cluster_response(report, status, gossip),
-            member_responses.members_response(report, status, gossip),
+            cluster_responses.cluster_response(report, node, gossip),
+            member_responses.members_response(report, node, gossip),
             cluster_responses.why_response(report),
         )
 
@@ -141,9 +140,9 @@ class Handlers:
                 yield board
 
     @_answers(Contract.ready)
-    async def _ready(self, _: NoParameters) -> cluster.Ready:
-        status = self._view.status()
-        return cluster.Ready(ready=status.ready, state=str(status.state), reason=status.reason)
+    async def _ready(self, _: NoParameters) -> status.Ready:
+        node = self._view.status()
+        return status.Ready(ready=node.ready, state=str(node.state), reason=node.reason)
 
     @_answers(Contract.metrics)
     async def _metrics(self, _: NoParameters) -> str:
@@ -158,11 +157,11 @@ class Handlers:
         return await asyncio.to_thread(document)
 
     @_answers(Contract.node)
-    async def _node(self, _: NoParameters) -> cluster.NodeInfo:
+    async def _node(self, _: NoParameters) -> status.NodeInfo:
         return cluster_responses.node_response(self._view.status())
 
     @_answers(Contract.cluster)
-    async def _cluster(self, _: NoParameters) -> cluster.Cluster:
+    async def _cluster(self, _: NoParameters) -> status.Cluster:
         report = await self._view.report()
         return cluster_responses.cluster_response(report, self._view.status(), self._view.gossip())
 
@@ -182,25 +181,25 @@ class Handlers:
         return member_responses.topology_response(gossip, traffic)
 
     @_answers(Contract.why)
-    async def _why(self, _: NoParameters) -> cluster.Why:
+    async def _why(self, _: NoParameters) -> status.Why:
         report = await self._view.report()
         return cluster_responses.why_response(report, await self._view.refused_notifications())
 
     @_answers(Contract.history)
-    async def _history(self, request: operations.cluster.HistoryPage) -> cluster.History:
+    async def _history(self, request: requests.HistoryPage) -> status.History:
         return cluster_responses.history_response(await self._view.history(request.count))
 
     @_answers(Contract.output)
-    async def _output(self, request: operations.node.OutputPage) -> cluster.Output:
+    async def _output(self, request: requests.OutputPage) -> status.Output:
         lines = self._view.output(request.after or 0, request.count)
         return cluster_responses.output_response(lines)
 
     @_answers(Contract.raises)
-    async def _raises(self, _: NoParameters) -> cluster.Raises:
+    async def _raises(self, _: NoParameters) -> status.Raises:
         return cluster_responses.raises_response(await self._view.raises())
 
     @_answers(Contract.raise_picture)
-    async def _raise_picture(self, request: operations.cluster.RaiseOf) -> str:
+    async def _raise_picture(self, request: requests.RaiseOf) -> str:
         from peerupgrade.api.raise_picture import raise_picture
 
         for timeline in await self._view.raises():
@@ -209,20 +208,20 @@ class Handlers:
         raise HttpError(404, "there was no such raise", "peerupgrade raises lists the latest ones")
 
     @_answers(Contract.acting)
-    async def _acting(self, request: operations.cluster.NewerRecord) -> cluster.Acting:
+    async def _acting(self, request: requests.NewerRecord) -> status.Acting:
         if request.wait is None:
             record = self._view.status().record
         else:
             record = await self._view.wait_newer(request.wait, request.timeout_s)
-        status = self._view.status()
+        node = self._view.status()
         if record is None:
             raise UnavailableError(
-                f"{status.name} has no cluster record yet", hint="see /v1/node for the reason"
+                f"{node.name} has no cluster record yet", hint="see /v1/node for the reason"
             )
-        return cluster_responses.acting_response(status, record)
+        return cluster_responses.acting_response(node, record)
 
     @_streams(Contract.events)
-    async def _events(self, _: NoParameters) -> AsyncGenerator[cluster.Event]:
+    async def _events(self, _: NoParameters) -> AsyncGenerator[status.Event]:
         async with aclosing(
             self._view.events()
         ) as events:  # subscribed, so no event is lost from here on
@@ -232,22 +231,22 @@ class Handlers:
 
     def _watching(self) -> NodeEvent:
         """Make the first event of a stream, which has the current state."""
-        status = self._view.status()
-        revision = status.record.revision if status.record else 0
-        acting = f"acting at {status.acting}" if status.acting else "no acting version yet"
+        node = self._view.status()
+        revision = node.record.revision if node.record else 0
+        acting = f"acting at {node.acting}" if node.acting else "no acting version yet"
         now_ms = time.time_ns() // 1_000_000
-        return NodeEvent(now_ms, status.name, EventName.WATCHING, acting, revision)
+        return NodeEvent(now_ms, node.name, EventName.WATCHING, acting, revision)
 
     @_answers(Contract.doctor)
-    async def _doctor(self, _: NoParameters) -> cluster.Doctor:
+    async def _doctor(self, _: NoParameters) -> status.Doctor:
         return cluster_responses.doctor_response(await self._view.doctor())
 
     @_answers(Contract.notify)
-    async def _notify(self, request: operations.node.Notify) -> cluster.Notified:
-        return cluster.Notified(receivers=dict(await self._view.notify(request.text, request.by)))
+    async def _notify(self, request: requests.Notify) -> status.Notified:
+        return status.Notified(receivers=dict(await self._view.notify(request.text, request.by)))
 
     @_answers(Contract.can_deploy)
-    async def _can_deploy(self, request: operations.members.Versions) -> upgrade.Deployment:
+    async def _can_deploy(self, request: requests.Versions) -> upgrade.Deployment:
         versions = self._view.scheme.parse_supported(request.version, request.lowest_supported)
         report = await self._view.report()
         deployment = can_deploy(_live_snapshot(report), *versions)
@@ -256,7 +255,7 @@ class Handlers:
     # --- members ----------------------------------------------------------------------------------
 
     @_answers(Contract.hold)
-    async def _hold(self, request: operations.cluster.SetHold) -> cluster.ClusterRecord:
+    async def _hold(self, request: requests.SetHold) -> status.ClusterRecord:
         until_ms = 0
         if request.for_s is not None:  # by the clock of the store
             now_ms = _live_snapshot(await self._view.report()).now_ms
@@ -264,33 +263,31 @@ class Handlers:
         return _changed(await self._view.submit(SetHold(request.by, request.reason, until_ms)))
 
     @_answers(Contract.release)
-    async def _release(self, request: Author) -> cluster.ClusterRecord:
+    async def _release(self, request: Author) -> status.ClusterRecord:
         return _changed(await self._view.submit(ReleaseHold(request.by, request.reason)))
 
     @_answers(Contract.add_freeze)
-    async def _add_freeze(self, request: operations.cluster.AddFreeze) -> cluster.ClusterRecord:
+    async def _add_freeze(self, request: requests.AddFreeze) -> status.ClusterRecord:
         return await self._change_freezes(AddFreeze(request.period, request.by, request.reason))
 
     @_answers(Contract.remove_freeze)
-    async def _remove_freeze(
-        self, request: operations.cluster.RemoveFreeze
-    ) -> cluster.ClusterRecord:
+    async def _remove_freeze(self, request: requests.RemoveFreeze) -> status.ClusterRecord:
         return await self._change_freezes(RemoveFreeze(request.period, request.by, request.reason))
 
-    async def _change_freezes(self, command: ChangeFreezes) -> cluster.ClusterRecord:
+    async def _change_freezes(self, command: ChangeFreezes) -> status.ClusterRecord:
         with _unusable():
             return _changed(await self._view.run_command(command))
 
     @_answers(Contract.exclude)
-    async def _exclude(self, request: operations.members.ExcludeMember) -> cluster.Excluded:
+    async def _exclude(self, request: requests.ExcludeMember) -> status.Excluded:
         with _unknown_member():
             await self._view.exclude(
                 request.name, request.by, request.reason, request.confirm_stopped
             )
-        return cluster.Excluded(excluded=request.name)
+        return status.Excluded(excluded=request.name)
 
     @_answers(Contract.take_slot)
-    async def _take_slot(self, request: operations.members.TakeSlot) -> cluster.ClusterRecord:
+    async def _take_slot(self, request: requests.TakeSlot) -> status.ClusterRecord:
         if rollout_of(request.by):  # the master would return it
             raise RefusedError(
                 f"{request.by!r} is the name of a rollout",
@@ -303,41 +300,41 @@ class Handlers:
             )
 
     @_answers(Contract.return_slot)
-    async def _return_slot(self, request: operations.members.ReturnSlot) -> cluster.ClusterRecord:
+    async def _return_slot(self, request: requests.ReturnSlot) -> status.ClusterRecord:
         change = ReturnSlot(request.name, request.by, SlotOutcome(request.outcome))
         return _changed(await self._view.submit(change))
 
     @_answers(Contract.resign)
-    async def _resign(self, _: NoParameters) -> cluster.Resigned:
+    async def _resign(self, _: NoParameters) -> status.Resigned:
         if not await self._view.resign():
-            status = self._view.status()
-            master = status.record.master if status.record else ""
+            node = self._view.status()
+            master = node.record.master if node.record else ""
             raise RefusedError(
-                f"{status.name} is not the master",
+                f"{node.name} is not the master",
                 rule=Rule.NOT_MASTER,
                 hint=f"ask the master: --node {master}" if master else "there is no master now",
             )
-        return cluster.Resigned(resigned=True)
+        return status.Resigned(resigned=True)
 
     @_answers(Contract.set_away)
-    async def _set_away(self, request: operations.node.SetAway) -> cluster.Away:
+    async def _set_away(self, request: requests.SetAway) -> status.Away:
         await self._view.set_away(request.away)
-        return cluster.Away(away=request.away)
+        return status.Away(away=request.away)
 
     # --- shared data ------------------------------------------------------------------------------
 
     @_answers(Contract.pause_data)
-    async def _pause_data(self, request: Reason) -> cluster.ClusterRecord:
+    async def _pause_data(self, request: Reason) -> status.ClusterRecord:
         return _changed(await self._view.submit(SetHold(request.by, request.reason, kind="pause")))
 
     @_answers(Contract.resume_data)
-    async def _resume_data(self, request: Author) -> cluster.ClusterRecord:
+    async def _resume_data(self, request: Author) -> status.ClusterRecord:
         return _changed(
             await self._view.submit(ReleaseHold(request.by, request.reason, kind="pause"))
         )
 
     @_answers(Contract.resolve_parked)
-    async def _resolve_parked(self, request: operations.data.ResolveParked) -> data.ResolvedRecords:
+    async def _resolve_parked(self, request: requests.ResolveParked) -> conversion.ResolvedRecords:
         reply = await self._view.submit(
             Resolve(request.collection, request.key, request.action, request.by)
         )
@@ -347,12 +344,10 @@ class Handlers:
             raise HttpError(
                 404, f"no parked records: {name!r}", "peerupgrade why lists parked records"
             )
-        return data.ResolvedRecords(count=reply.count)
+        return conversion.ResolvedRecords(count=reply.count)
 
     @_answers(Contract.change_partitions)
-    async def _change_partitions(
-        self, request: operations.data.ChangePartitions
-    ) -> cluster.ClusterRecord:
+    async def _change_partitions(self, request: requests.ChangePartitions) -> status.ClusterRecord:
         change = ChangePartitions(request.partitions, request.by, request.reason)
         return _changed(await self._view.run_command(change))
 
@@ -372,7 +367,7 @@ class Handlers:
         return upgrade_responses.timeline_response(found)
 
     @_answers(Contract.upgrade_picture)
-    async def _upgrade_picture(self, request: operations.upgrades.PictureSize) -> str:
+    async def _upgrade_picture(self, request: requests.PictureSize) -> str:
         from peerupgrade.api.rollout_picture import rollout_picture
 
         timeline = await self._upgrade_timeline(NoParameters())
@@ -381,13 +376,13 @@ class Handlers:
         return rollout_picture(self._view.cluster, timeline, request.width)
 
     @_answers(Contract.rehearse_upgrade)
-    async def _rehearse_upgrade(self, request: operations.upgrades.Rehearse) -> data.Rehearsal:
+    async def _rehearse_upgrade(self, request: requests.Rehearse) -> conversion.Rehearsal:
         return data_responses.rehearsal_response(
             await self._view.rehearse(request.version, request.sample)
         )
 
     @_answers(Contract.plan_upgrade)
-    async def _plan_upgrade(self, request: operations.upgrades.PlanUpgrade) -> upgrade.UpgradePlan:
+    async def _plan_upgrade(self, request: requests.PlanUpgrade) -> upgrade.UpgradePlan:
         version, lowest = self._versions(request.version, request.lowest_supported)
         strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
         report = await self._view.report()
@@ -428,7 +423,7 @@ class Handlers:
         return self._view.scheme.parse_supported(version, lowest)
 
     @_answers(Contract.start_upgrade)
-    async def _start_upgrade(self, request: operations.upgrades.StartUpgrade) -> upgrade.Upgrade:
+    async def _start_upgrade(self, request: requests.StartUpgrade) -> upgrade.Upgrade:
         version, lowest = self._versions(request.version, request.lowest_supported)
         strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
         return await self._run_command(
@@ -444,14 +439,14 @@ class Handlers:
         )
 
     @_answers(Contract.start_task)
-    async def _start_task(self, request: operations.upgrades.StartTask) -> upgrade.Upgrade:
+    async def _start_task(self, request: requests.StartTask) -> upgrade.Upgrade:
         strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
         return await self._run_command(
             commands.StartTask(request.task, request.by, request.reason, strategy, request.skip)
         )
 
     @_answers(Contract.change_upgrade)
-    async def _change_upgrade(self, request: operations.upgrades.ChangeUpgrade) -> upgrade.Upgrade:
+    async def _change_upgrade(self, request: requests.ChangeUpgrade) -> upgrade.Upgrade:
         return await self._run_command(
             commands.ChangeRollout(_changes(request.strategy), request.by, request.reason)
         )
@@ -465,17 +460,17 @@ class Handlers:
         return await self._run_command(commands.ResumeRollout(request.by, request.reason))
 
     @_answers(Contract.retry_node)
-    async def _retry_node(self, request: operations.upgrades.RetryNode) -> upgrade.Upgrade:
+    async def _retry_node(self, request: requests.RetryNode) -> upgrade.Upgrade:
         return await self._run_command(commands.RetryNode(request.name, request.by, request.reason))
 
     @_answers(Contract.skip_node)
-    async def _skip_node(self, request: operations.upgrades.SkipNode) -> upgrade.Upgrade:
+    async def _skip_node(self, request: requests.SkipNode) -> upgrade.Upgrade:
         return await self._run_command(
             commands.SkipNode(request.name, request.by, request.reason, request.now)
         )
 
     @_answers(Contract.abort_upgrade)
-    async def _abort_upgrade(self, request: operations.upgrades.AbortUpgrade) -> upgrade.Upgrade:
+    async def _abort_upgrade(self, request: requests.AbortUpgrade) -> upgrade.Upgrade:
         return await self._run_command(
             commands.AbortRollout(request.by, request.reason, request.rollback, request.now)
         )
@@ -486,9 +481,7 @@ class Handlers:
         return upgrade_responses.upgrade_response(await self._view.report(), self._view.gossip())
 
     @_answers(Contract.plan_downgrade)
-    async def _plan_downgrade(
-        self, request: operations.upgrades.PlanDowngrade
-    ) -> upgrade.DowngradePlan:
+    async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
         command, report = self._downgrade(request, by=""), await self._view.report()
         snapshot, strategy = _live_snapshot(report), command.strategy if request.install else None
         with _unknown_member():
@@ -500,9 +493,7 @@ class Handlers:
         return upgrade_responses.downgrade_response(report, command.version, plan, strategy)
 
     @_answers(Contract.start_downgrade)
-    async def _start_downgrade(
-        self, request: operations.upgrades.StartDowngrade
-    ) -> cluster.ClusterRecord:
+    async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
         command = self._downgrade(request, request.by, request.reason)
         only_acting = RequestDowngrade(command.version, request.by, request.reason)
         with _unknown_member():
@@ -511,7 +502,7 @@ class Handlers:
             )
 
     def _downgrade(
-        self, request: operations.upgrades.PlanDowngrade, by: str, reason: str = ""
+        self, request: requests.PlanDowngrade, by: str, reason: str = ""
     ) -> StartDowngrade:
         version = self._view.scheme.parse(request.version)
         strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
@@ -556,7 +547,7 @@ def _live_snapshot(report: ClusterReport) -> Snapshot:
     return report.snapshot
 
 
-def _changed(reply: Reply) -> cluster.ClusterRecord:
+def _changed(reply: Reply) -> status.ClusterRecord:
     assert isinstance(reply, Done)  # everything else was raised
     if not reply.durable:  # R23: an acknowledged change survives a failover
         raise UnavailableError(

@@ -1,4 +1,4 @@
-"""The HTTP server of a node: routes made from the declared operations."""
+"""The HTTP server of a node: routes made from the declared endpoints."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from msgspec.structs import replace
 
 from peerupgrade import ui
 from peerupgrade.api.certificates import ServerCertificate
+from peerupgrade.api.declare import JSON, Endpoint, Stream
+from peerupgrade.api.endpoints import ENDPOINTS, Contract
 from peerupgrade.api.guard import Guard, HttpError, errors_as_json
-from peerupgrade.api.operation import JSON, Endpoint, Stream
-from peerupgrade.api.operations import OPERATIONS, Contract
 from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import TEXT_MAX
-from peerupgrade.api.structs.cluster import Probe
+from peerupgrade.api.structs.status import Probe
 from peerupgrade.api.tokens import Token
 from peerupgrade.api.view import NodeView
 from peerupgrade.compat.api import encode, old_headers, rename_parameters
@@ -60,7 +60,7 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
 
         return respond
 
-    for endpoint in OPERATIONS:
+    for endpoint in ENDPOINTS:
         if endpoint.method == "POST":
             app.router.add_post(endpoint.path, route(endpoint))
         else:
@@ -180,7 +180,7 @@ class _SlowRequests:
 
     @contextmanager
     def tracked(self, endpoint: Endpoint[Any, Any, Any]) -> Iterator[None]:
-        """Track the current task if the operation is slow."""
+        """Track the current task if the endpoint is slow."""
         task = asyncio.current_task()
         assert task is not None
         if endpoint.is_slow:

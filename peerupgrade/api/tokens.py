@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from hmac import compare_digest
 
-from peerupgrade.api.operation import Scope
+from peerupgrade.api.declare import Scope
 from peerupgrade.errors import ConfigError
 from peerupgrade.secrecy import keep_secret
 from peerupgrade.texts import entries, plain, read_file

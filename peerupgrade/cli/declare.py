@@ -35,7 +35,7 @@ def command(
 
     Args:
         words: words after `peerupgrade` on the command line.
-        responds: operation of the HTTP API whose response `-o json` prints; "" if it asks no node.
+        responds: endpoint of the HTTP API whose response `-o json` prints; "" if it asks no node.
         prints: the type of another JSON, as module and name; "" if there is none.
         deprecated: what to use instead.
     """

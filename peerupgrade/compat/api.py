@@ -85,7 +85,7 @@ _RESPONSES: Mapping[str, Mapping[str, str | _Value]] = {
 }
 METRIC_LABELS = {"members": {"standing": "membership"}}  # old -> new, by metric
 _REQUESTS = {"ResolveParked": {"verdict": "action"}}
-# Operations that change the cluster record once returned it in this field.
+# Endpoints that change the cluster record once returned it in this field.
 _RECORD = ("ClusterRecord", "cluster")
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
-from peerupgrade.api.structs.cluster import Cluster
+from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.core.model.rollout_options import portable_options
 from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError

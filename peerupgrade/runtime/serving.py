@@ -12,8 +12,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from peerupgrade.api.certificates import ServerCertificate
+from peerupgrade.api.declare import Scope
 from peerupgrade.api.discovery import is_published, publish, withdraw
-from peerupgrade.api.operation import Scope
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.tokens import Token, read_tokens
 from peerupgrade.api.view import NodeView

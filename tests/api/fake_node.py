@@ -5,7 +5,7 @@ import contextlib
 import threading
 from collections import Counter
 
-from peerupgrade.api.operation import Scope
+from peerupgrade.api.declare import Scope
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.tokens import Token
 from peerupgrade.api.view import ClusterReport, Finding, NodeEvent, OutputLine

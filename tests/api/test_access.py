@@ -9,7 +9,7 @@ from fake_node import FakeNode
 import peerupgrade
 from peerupgrade.api import guard
 from peerupgrade.api.certificates import ServerCertificate
-from peerupgrade.api.operation import Scope
+from peerupgrade.api.declare import Scope
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.tokens import Token, read_tokens
 from peerupgrade.core.messages.requests import SetHold

@@ -8,8 +8,8 @@ from fake_node import RECORD, V2, FakeNode, event, serving
 
 import peerupgrade
 from peerupgrade.api import server
-from peerupgrade.api.operation import Stream
-from peerupgrade.api.operations import OPERATIONS
+from peerupgrade.api.declare import Stream
+from peerupgrade.api.endpoints import ENDPOINTS
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.errors import (
     ConfigError,
@@ -35,7 +35,7 @@ def client(node):
         yield peerupgrade.Client(url, "secret")
 
 
-async def test_every_operation_is_a_method_with_the_fields_of_its_request(client):
+async def test_every_endpoint_is_a_method_with_the_fields_of_its_request(client):
     examples = {
         "by": "ann",
         "reason": "test",
@@ -49,20 +49,20 @@ async def test_every_operation_is_a_method_with_the_fields_of_its_request(client
         "period": "2099-01-01..2099-01-02",
         "partitions": 2,
     }
-    for operation in OPERATIONS:
-        if not isinstance(operation, Stream):
+    for endpoint in ENDPOINTS:
+        if not isinstance(endpoint, Stream):
             wanted = [
                 one.name
-                for one in inspect.signature(operation.request).parameters.values()
+                for one in inspect.signature(endpoint.request).parameters.values()
                 if one.default is inspect.Parameter.empty
             ]
-            call = getattr(client, operation.name)
+            call = getattr(client, endpoint.name)
             try:
                 response = await call(**{name: examples[name] for name in wanted})
             except NotFoundError as error:
                 assert "there was no rollout" in str(error)  # noqa: PT017 - only of its picture
                 continue
-            assert isinstance(response, dict if operation.name == "openapi" else operation.response)
+            assert isinstance(response, dict if endpoint.name == "openapi" else endpoint.response)
 
 
 async def test_the_response_is_typed_and_there_as_the_node_sent_it(client, node):

@@ -1,7 +1,7 @@
 """Equal blockers are told once."""
 
 from peerupgrade.api.concerns import find_concerns
-from peerupgrade.api.structs.cluster import Blocker
+from peerupgrade.api.structs.status import Blocker
 
 
 def test_blockers_that_differ_only_in_a_short_name_are_combined():

@@ -30,7 +30,7 @@ from fake_node import (
 
 import peerupgrade
 from peerupgrade.api.discovery import directory_of_nodes, publish
-from peerupgrade.api.structs.cluster import Event
+from peerupgrade.api.structs.status import Event
 from peerupgrade.api.view import Finding
 from peerupgrade.cli.change import logs, slot
 from peerupgrade.cli.inspect import watch

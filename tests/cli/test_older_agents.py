@@ -15,11 +15,11 @@ from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, V2, FakeNode, event, servin
 
 from peerupgrade import cli
 from peerupgrade.api.client import Client
-from peerupgrade.api.operation import Operation, Scope
-from peerupgrade.api.operations.cluster import SetHold
-from peerupgrade.api.responses.cluster import event_response
+from peerupgrade.api.declare import Post
+from peerupgrade.api.responses.status import event_response
 from peerupgrade.api.structs.base import NoParameters
-from peerupgrade.api.structs.cluster import Live
+from peerupgrade.api.structs.requests import SetHold
+from peerupgrade.api.structs.status import Live
 from peerupgrade.cli.change import downgrade, upgrade
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
 from peerupgrade.core.explain.why import find_blockers
@@ -172,7 +172,7 @@ class OlderAgent:
 
     def __init__(self, monkeypatch):
         self.responses = {}
-        self.lacks = ()  # path of the operation and of the field, for each
+        self.lacks = ()  # path of the endpoint and of the field, for each
         self.asked = 0
         ask = Client._exchange
 
@@ -271,8 +271,8 @@ def test_fields_of_a_newer_agent_are_ignored(run, node, monkeypatch):
 
 
 @pytest.mark.asyncio
-async def test_an_operation_unknown_to_an_older_agent_has_a_hint():
-    tomorrow = Operation("POST", "/v1/tomorrow", NoParameters, Live, Scope.OPERATE, "")
+async def test_an_endpoint_unknown_to_an_older_agent_has_a_hint():
+    tomorrow = Post("/v1/tomorrow", NoParameters, Live, "")
     with serving(FakeNode()) as (url, _), pytest.raises(NotFoundError) as refused:
         await Client(url, "secret").call(tomorrow, NoParameters())
     assert "runs an older peerupgrade" in str(refused.value)
@@ -283,7 +283,7 @@ async def test_a_parameter_unknown_to_an_older_agent_has_a_hint():
     class NewerHold(SetHold, frozen=True, kw_only=True):
         mood: str = ""
 
-    hold = Operation("POST", "/v1/hold", NewerHold, Live, Scope.OPERATE, "")
+    hold = Post("/v1/hold", NewerHold, Live, "")
     with serving(FakeNode()) as (url, _), pytest.raises(NotFoundError) as refused:
         await Client(url, "secret").call(hold, NewerHold(by="ann", reason="audit", mood="calm"))
     assert "runs an older peerupgrade" in str(refused.value)

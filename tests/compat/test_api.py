@@ -5,9 +5,8 @@ import json
 import msgspec
 import pytest
 
-from peerupgrade.api.operations.data import ResolveParked
-from peerupgrade.api.operations.upgrades import StartUpgrade
-from peerupgrade.api.structs import cluster, members, upgrade
+from peerupgrade.api.structs import members, status, upgrade
+from peerupgrade.api.structs.requests import ResolveParked, StartUpgrade
 from peerupgrade.api.structs.strategy import StrategyOptions
 from peerupgrade.compat.api import encode, old_headers, rename_parameters
 
@@ -17,7 +16,7 @@ def answer(response):
 
 
 def test_old_fields_are_beside_those_of_today():
-    found = answer(cluster.Cluster(answered_by="a", member_count=3, blocker_count=0))
+    found = answer(status.Cluster(answered_by="a", member_count=3, blocker_count=0))
     assert (found["asked"], found["members"], found["blockers"]) == ("a", 3, 0)
     assert (found["answered_by"], found["member_count"], found["blocker_count"]) == ("a", 3, 0)
 
@@ -38,13 +37,13 @@ def test_the_strategy_of_a_rollout_is_flat(budget, number, percentage):
 
 
 def test_a_changed_record_is_in_a_field_of_its_own():
-    found = answer(cluster.ClusterRecord(acting="2.0"))
+    found = answer(status.ClusterRecord(acting="2.0"))
     assert found["cluster"]["acting"] == found["acting"] == "2.0"
 
 
 def test_the_revision_is_a_header():
-    assert old_headers(cluster.Acting(revision=7)) == {"Peerupgrade-Revision": "7"}
-    assert old_headers(cluster.Why()) == {}
+    assert old_headers(status.Acting(revision=7)) == {"Peerupgrade-Revision": "7"}
+    assert old_headers(status.Why()) == {}
 
 
 def test_old_parameters():

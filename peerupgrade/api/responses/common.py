@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from peerupgrade.api.structs.base import Freshness
-from peerupgrade.api.structs.cluster import Blocker, Health, Hold
+from peerupgrade.api.structs.status import Blocker, Health, Hold
 from peerupgrade.api.view import ClusterReport
 from peerupgrade.core.explain.status import NodeStatus
 from peerupgrade.core.model import holds

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import structs
 
 from peerupgrade.api.responses.common import blocker_of, freshness, health_of, hold_of, text
-from peerupgrade.api.responses.data import collection_rehearsal
+from peerupgrade.api.responses.conversion import collection_rehearsal
 from peerupgrade.api.structs.strategy import options_of
 from peerupgrade.api.structs.upgrade import (
     Admission,

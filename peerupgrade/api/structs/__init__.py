@@ -1,4 +1,4 @@
-"""Responses of the HTTP API, and what requests consist of; `operations` has the requests.
+"""Types of the requests and responses of the HTTP API.
 
 Field names are frozen, because programs rely on them. New fields must have a default.
 

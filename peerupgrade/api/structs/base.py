@@ -26,7 +26,7 @@ VersionText = Annotated[
 
 
 class Request(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Parameters of an operation: the query of a GET, the JSON body of a POST.
+    """Parameters of an endpoint: the query of a GET, the JSON body of a POST.
 
     Defaults are not sent, so an older node only refuses parameters that are used.
     """
@@ -41,7 +41,7 @@ class Request(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
 
 
 class NoParameters(Request, frozen=True, kw_only=True):
-    """An operation without parameters."""
+    """An endpoint without parameters."""
 
 
 class Author(Request, frozen=True, kw_only=True):

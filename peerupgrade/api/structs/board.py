@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peerupgrade.api.structs.base import Freshness, Response
-from peerupgrade.api.structs.cluster import Cluster, Why
 from peerupgrade.api.structs.members import Member
+from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.api.structs.upgrade import Upgrade
 
 

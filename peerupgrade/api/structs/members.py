@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
-from peerupgrade.api.structs.cluster import Health
+from peerupgrade.api.structs.status import Health
 
 
 class Reachability(Response, frozen=True, kw_only=True):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
-from peerupgrade.api.structs.cluster import Blocker, Health, Hold
-from peerupgrade.api.structs.data import CollectionRehearsal
+from peerupgrade.api.structs.conversion import CollectionRehearsal
+from peerupgrade.api.structs.status import Blocker, Health, Hold
 from peerupgrade.api.structs.strategy import StrategyOptions
 
 

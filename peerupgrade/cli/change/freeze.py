@@ -7,7 +7,7 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
-from peerupgrade.api.structs.cluster import ClusterRecord
+from peerupgrade.api.structs.status import ClusterRecord
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, NotedReason, Reason, author
 from peerupgrade.cli.options.strategy import warn_of_zones

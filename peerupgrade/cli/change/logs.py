@@ -11,7 +11,7 @@ from cyclopts.validators import Number
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
-from peerupgrade.api.structs.cluster import Output, OutputLine
+from peerupgrade.api.structs.status import Output, OutputLine
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll
 from peerupgrade.cli.terminal.show import Outage, plain, print_message, print_response

@@ -10,7 +10,7 @@ from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.concerns import make_headline
-from peerupgrade.api.structs.cluster import Health
+from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.declare import command

@@ -8,8 +8,8 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.api.operations.upgrades import SAMPLE, SAMPLE_MAX
-from peerupgrade.api.structs.data import CollectionRehearsal
+from peerupgrade.api.structs.conversion import CollectionRehearsal
+from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, UpgradePlan
 from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope

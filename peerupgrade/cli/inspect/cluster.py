@@ -11,8 +11,8 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.api.concerns import make_headline
-from peerupgrade.api.structs.cluster import Cluster
-from peerupgrade.api.structs.data import StepProgress
+from peerupgrade.api.structs.conversion import StepProgress
+from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peerupgrade.api.structs.cluster import DegradedMember
 from peerupgrade.api.structs.members import Member
+from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.topology import HEADINGS, reachability
 from peerupgrade.cli.options.target import DEFAULT, Target, connect

@@ -20,8 +20,8 @@ from rich.table import Table
 from rich.text import Text
 
 from peerupgrade.api.concerns import make_headline, news
-from peerupgrade.api.structs.cluster import Cluster, Why
 from peerupgrade.api.structs.members import Member, Members
+from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.target import Target, choose

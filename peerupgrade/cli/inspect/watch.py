@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NoReturn
 
-from peerupgrade.api.structs.cluster import Event
+from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
 from peerupgrade.cli.terminal.show import Outage, plain

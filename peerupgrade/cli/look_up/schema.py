@@ -49,7 +49,7 @@ def schema_of(words: str) -> dict[str, object]:
 
 
 def _type_of(command: Command) -> Any:
-    from peerupgrade.api.operations import Contract
+    from peerupgrade.api.endpoints import Contract
 
     if command.responds:
         return getattr(Contract, command.responds).response

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from peerupgrade.api.concerns import find_concerns
 from peerupgrade.api.structs.board import Concern
-from peerupgrade.api.structs.cluster import Blocker, Hold, Repartition
-from peerupgrade.api.structs.data import CollectionProgress
+from peerupgrade.api.structs.conversion import CollectionProgress
+from peerupgrade.api.structs.status import Blocker, Hold, Repartition
 from peerupgrade.cli.terminal.show import age, moment, plain, print_item, span
 from peerupgrade.core.calendar.windows import with_zones
 from peerupgrade.core.model.names import join_names

@@ -1,4 +1,4 @@
-"""Declares an operation of the HTTP API, which also becomes a method of the client."""
+"""Declares an endpoint of the HTTP API, which also becomes a method of the client."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ from enum import Enum
 from typing import Any, Generic, Literal, ParamSpec, Protocol, Self, TypeVar, get_origin, overload
 from urllib.parse import quote, urlencode
 
-from peerupgrade.api.structs.cluster import Probe
+from peerupgrade.api.structs.status import Probe
 from peerupgrade.errors import ConfigError
 
 JSON = "application/json"
 EVENT_STREAM = "text/event-stream"
-HTML = "text/html; charset=utf-8"
 
 P = ParamSpec("P")
 Q = TypeVar("Q")
@@ -20,16 +19,16 @@ R = TypeVar("R")
 
 
 class Scope(Enum):
-    """Access to an operation, in ascending order."""
+    """Access to an endpoint, in ascending order."""
 
     PAGE = "No token needed: it says nothing about the cluster."
     PUBLIC = "No token needed."
     READ = "Token needed unless the node listens on loopback."
-    OPERATE = "Token needed."  # also for operations that are expensive for the node
+    OPERATE = "Token needed."  # also for endpoints that are expensive for the node
     ADMIN = "Token with the scope admin needed."  # what cannot be taken back
 
     def includes(self, other: Scope) -> bool:
-        """True if a token of this scope allows operations of the other one."""
+        """True if a token of this scope allows endpoints of the other one."""
         order = list(Scope)
         return order.index(self) >= order.index(other)
 
@@ -47,39 +46,42 @@ class Caller(Protocol):
 
 
 class Endpoint(Generic[P, Q, R]):
-    """Declaration of an operation.
+    """Declaration of an endpoint; `Get`, `Post` and `Stream` give it their defaults.
 
     Attributes:
         name: name of the attribute.
         path: may contain `{name}` for fields of the request.
         request, response: types. The response is text if `media_type` is not JSON.
         text: one-line description.
+        scope: access that a caller needs.
         media_type: media type of the response.
         is_slow: it may take minutes, and is cancelled when the node stops.
     """
 
     name: str
+    method: Literal["GET", "POST"] = "GET"
+    scope = Scope.READ
+    media_type = JSON
+    is_slow = False
 
-    def __init__(  # noqa: PLR0913 - a table of named columns
+    def __init__(
         self,
-        method: Literal["GET", "POST"],
         path: str,
         request: Callable[P, Q],
         response: type[R],
-        scope: Scope,
         text: str,
         *,
-        media_type: str = JSON,
+        scope: Scope | None = None,
+        media_type: str = "",
         is_slow: bool = False,
     ) -> None:
-        self.method = method
         self.path = path
         self.request = request
         self.response = response
-        self.scope = scope
+        self.scope = scope or self.scope
         self.text = text
-        self.media_type = media_type
-        self.is_slow = is_slow
+        self.media_type = media_type or self.media_type
+        self.is_slow = is_slow or self.is_slow
         self.__doc__ = text
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -108,8 +110,8 @@ class Endpoint(Generic[P, Q, R]):
         return f"{path}?{urlencode(query)}" if query else path
 
 
-class Operation(Endpoint[P, Q, R]):
-    """An operation with one response.
+class Call(Endpoint[P, Q, R]):
+    """An endpoint with one response.
 
     As an attribute of a client it is a method that takes the request's fields as arguments.
     """
@@ -128,8 +130,22 @@ class Operation(Endpoint[P, Q, R]):
         return call
 
 
+class Get(Call[P, Q, R]):
+    """An endpoint that takes its parameters from the path and the query."""
+
+
+class Post(Call[P, Q, R]):
+    """An endpoint that takes a JSON body, and needs a token."""
+
+    method = "POST"
+    scope = Scope.OPERATE
+
+
 class Stream(Endpoint[P, Q, R]):
-    """An operation that responds with server-sent events, each of them a `response`."""
+    """An endpoint that responds with server-sent events, each of them a `response`."""
+
+    media_type = EVENT_STREAM
+    is_slow = True
 
     @overload
     def __get__(self, caller: None, owner: type) -> Self: ...

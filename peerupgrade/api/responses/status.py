@@ -8,9 +8,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import asdict, replace
 
 from peerupgrade.api.responses.common import blocker_of, freshness, hold_of, newest_record, text
-from peerupgrade.api.responses.data import collection_progress, step_progress
+from peerupgrade.api.responses.conversion import collection_progress, step_progress
 from peerupgrade.api.responses.members import member_list
-from peerupgrade.api.structs.cluster import (
+from peerupgrade.api.structs.members import Member
+from peerupgrade.api.structs.status import (
     Acting,
     Cluster,
     ClusterRecord,
@@ -33,7 +34,6 @@ from peerupgrade.api.structs.cluster import (
     UpgradeInProgress,
     Why,
 )
-from peerupgrade.api.structs.members import Member
 from peerupgrade.api.view import ClusterReport, NodeEvent
 from peerupgrade.api.view import Finding as CoreFinding
 from peerupgrade.api.view import OutputLine as CoreOutputLine

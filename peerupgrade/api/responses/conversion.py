@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peerupgrade.api.structs.data import (
+from peerupgrade.api.structs.conversion import (
     CollectionProgress,
     CollectionRehearsal,
     Rehearsal,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
-from peerupgrade.api.structs.data import CollectionProgress, StepProgress
+from peerupgrade.api.structs.conversion import CollectionProgress, StepProgress
 
 
 class Probe(Response, frozen=True, kw_only=True):
