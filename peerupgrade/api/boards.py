@@ -16,10 +16,14 @@ from typing import Any, TypeVar
 from msgspec.structs import asdict, replace
 
 from peerupgrade.api.concerns import make_headline, news
-from peerupgrade.api.responses.common import freshness, newest_record
-from peerupgrade.api.responses.members import member_response
-from peerupgrade.api.responses.status import cluster_response, why_response
-from peerupgrade.api.responses.upgrade import upgrade_response
+from peerupgrade.api.responses import (
+    cluster_response,
+    freshness,
+    member_response,
+    newest_record,
+    upgrade_response,
+    why_response,
+)
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.members import Member

@@ -15,15 +15,12 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from peerupgrade import ui
+from peerupgrade.api import responses
 from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
 from peerupgrade.api.plain_page import plain_page
-from peerupgrade.api.responses import conversion as data_responses
-from peerupgrade.api.responses import members as member_responses
-from peerupgrade.api.responses import status as cluster_responses
-from peerupgrade.api.responses import upgrade as upgrade_responses
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
@@ -43,7 +40,7 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, Changes
+from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, Changes, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -128,9 +125,9 @@ class Handlers:
     async def _ui_plain(self, _: NoParameters) -> str:
         report, node, gossip = await self._view.report(), self._view.status(), self._view.gossip()
         return plain_page(
-            cluster_responses.cluster_response(report, node, gossip),
-            member_responses.members_response(report, node, gossip),
-            cluster_responses.why_response(report),
+            responses.cluster_response(report, node, gossip),
+            responses.members_response(report, node, gossip),
+            responses.why_response(report),
         )
 
     @_streams(Contract.board)
@@ -141,8 +138,7 @@ class Handlers:
 
     @_answers(Contract.ready)
     async def _ready(self, _: NoParameters) -> status.Ready:
-        node = self._view.status()
-        return status.Ready(ready=node.ready, state=str(node.state), reason=node.reason)
+        return status.Ready.of(self._view.status())
 
     @_answers(Contract.metrics)
     async def _metrics(self, _: NoParameters) -> str:
@@ -158,19 +154,19 @@ class Handlers:
 
     @_answers(Contract.node)
     async def _node(self, _: NoParameters) -> status.NodeInfo:
-        return cluster_responses.node_response(self._view.status())
+        return responses.node_response(self._view.status())
 
     @_answers(Contract.cluster)
     async def _cluster(self, _: NoParameters) -> status.Cluster:
         report = await self._view.report()
-        return cluster_responses.cluster_response(report, self._view.status(), self._view.gossip())
+        return responses.cluster_response(report, self._view.status(), self._view.gossip())
 
     @_answers(Contract.members)
     async def _members(self, _: NoParameters) -> members.Members:
         report, gossip = await self._view.report(), self._view.gossip()
         if report.snapshot is None and not (gossip and gossip.sightings):
             raise UnavailableError("the members are not known", hint=report.note)
-        return member_responses.members_response(report, self._view.status(), gossip)
+        return responses.members_response(report, self._view.status(), gossip)
 
     @_answers(Contract.topology)
     async def _topology(self, _: NoParameters) -> members.Topology:
@@ -178,25 +174,27 @@ class Handlers:
         if gossip is None or traffic is None:
             name = self._view.status().name
             raise HttpError(404, f"{name} does not gossip", "start it with --gossip HOST:PORT")
-        return member_responses.topology_response(gossip, traffic)
+        return responses.topology_response(gossip, traffic)
 
     @_answers(Contract.why)
     async def _why(self, _: NoParameters) -> status.Why:
         report = await self._view.report()
-        return cluster_responses.why_response(report, await self._view.refused_notifications())
+        return responses.why_response(report, await self._view.refused_notifications())
 
     @_answers(Contract.history)
     async def _history(self, request: requests.HistoryPage) -> status.History:
-        return cluster_responses.history_response(await self._view.history(request.count))
+        return responses.history_response(await self._view.history(request.count))
 
     @_answers(Contract.output)
     async def _output(self, request: requests.OutputPage) -> status.Output:
         lines = self._view.output(request.after or 0, request.count)
-        return cluster_responses.output_response(lines)
+        return status.Output(
+            lines=tuple(status.OutputLine.of(one, at_ms=one.id // 1000) for one in lines)
+        )
 
     @_answers(Contract.raises)
     async def _raises(self, _: NoParameters) -> status.Raises:
-        return cluster_responses.raises_response(await self._view.raises())
+        return status.Raises(raises=tuple(map(responses.raise_response, await self._view.raises())))
 
     @_answers(Contract.raise_picture)
     async def _raise_picture(self, request: requests.RaiseOf) -> str:
@@ -218,16 +216,14 @@ class Handlers:
             raise UnavailableError(
                 f"{node.name} has no cluster record yet", hint="see /v1/node for the reason"
             )
-        return cluster_responses.acting_response(node, record)
+        return responses.acting_response(node, record)
 
     @_streams(Contract.events)
     async def _events(self, _: NoParameters) -> AsyncGenerator[status.Event]:
-        async with aclosing(
-            self._view.events()
-        ) as events:  # subscribed, so no event is lost from here on
-            yield cluster_responses.event_response(self._watching())
+        async with aclosing(self._view.events()) as events:  # no event is lost from here on
+            yield status.Event.of(self._watching())
             async for event in events:
-                yield cluster_responses.event_response(event)
+                yield status.Event.of(event)
 
     def _watching(self) -> NodeEvent:
         """Make the first event of a stream, which has the current state."""
@@ -239,7 +235,7 @@ class Handlers:
 
     @_answers(Contract.doctor)
     async def _doctor(self, _: NoParameters) -> status.Doctor:
-        return cluster_responses.doctor_response(await self._view.doctor())
+        return status.Doctor(findings=tuple(map(status.Finding.of, await self._view.doctor())))
 
     @_answers(Contract.notify)
     async def _notify(self, request: requests.Notify) -> status.Notified:
@@ -250,7 +246,7 @@ class Handlers:
         versions = self._view.scheme.parse_supported(request.version, request.lowest_supported)
         report = await self._view.report()
         deployment = can_deploy(_live_snapshot(report), *versions)
-        return upgrade_responses.deployment_response(report, versions, deployment)
+        return responses.deployment_response(report, versions, deployment)
 
     # --- members ----------------------------------------------------------------------------------
 
@@ -355,7 +351,7 @@ class Handlers:
 
     @_answers(Contract.upgrade)
     async def _upgrade(self, _: NoParameters) -> upgrade.Upgrade:
-        return upgrade_responses.upgrade_response(await self._view.report(), self._view.gossip())
+        return responses.upgrade_response(await self._view.report(), self._view.gossip())
 
     @_answers(Contract.upgrade_timeline)
     async def _upgrade_timeline(self, _: NoParameters) -> upgrade.Timeline:
@@ -364,7 +360,7 @@ class Handlers:
             found = latest_rollout(await self._view.history(count), snapshot)
             if found is not None:
                 break
-        return upgrade_responses.timeline_response(found)
+        return responses.timeline_response(found)
 
     @_answers(Contract.upgrade_picture)
     async def _upgrade_picture(self, request: requests.PictureSize) -> str:
@@ -377,14 +373,14 @@ class Handlers:
 
     @_answers(Contract.rehearse_upgrade)
     async def _rehearse_upgrade(self, request: requests.Rehearse) -> conversion.Rehearsal:
-        return data_responses.rehearsal_response(
+        return responses.rehearsal_response(
             await self._view.rehearse(request.version, request.sample)
         )
 
     @_answers(Contract.plan_upgrade)
     async def _plan_upgrade(self, request: requests.PlanUpgrade) -> upgrade.UpgradePlan:
         version, lowest = self._versions(request.version, request.lowest_supported)
-        strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
+        strategy = _strategy(request.strategy)
         report = await self._view.report()
         if report.snapshot is None:
             raise UnavailableError("the cluster is not known", hint=report.note)
@@ -414,7 +410,7 @@ class Handlers:
         )
         with _unknown_member():  # in a thread: simulating a large cluster takes a while
             plan = await asyncio.to_thread(make_plan, report.snapshot, question)
-        return upgrade_responses.plan_response(report, plan, no_rehearsal)
+        return responses.plan_response(report, plan, no_rehearsal)
 
     def _versions(self, version: str, lowest: str | None) -> tuple[Version, Version | None]:
         """Read a version, and the lowest version that it supports if that is given."""
@@ -425,7 +421,7 @@ class Handlers:
     @_answers(Contract.start_upgrade)
     async def _start_upgrade(self, request: requests.StartUpgrade) -> upgrade.Upgrade:
         version, lowest = self._versions(request.version, request.lowest_supported)
-        strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
+        strategy = _strategy(request.strategy)
         return await self._run_command(
             commands.StartRollout(
                 version,
@@ -440,7 +436,7 @@ class Handlers:
 
     @_answers(Contract.start_task)
     async def _start_task(self, request: requests.StartTask) -> upgrade.Upgrade:
-        strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
+        strategy = _strategy(request.strategy)
         return await self._run_command(
             commands.StartTask(request.task, request.by, request.reason, strategy, request.skip)
         )
@@ -478,7 +474,7 @@ class Handlers:
     async def _run_command(self, command: commands.OperatorCommand) -> upgrade.Upgrade:
         with _unknown_member():
             await self._view.run_command(command)
-        return upgrade_responses.upgrade_response(await self._view.report(), self._view.gossip())
+        return responses.upgrade_response(await self._view.report(), self._view.gossip())
 
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
@@ -490,7 +486,7 @@ class Handlers:
                 if request.install
                 else DowngradePlan(tuple(obstacles(snapshot, command.version)))
             )
-        return upgrade_responses.downgrade_response(report, command.version, plan, strategy)
+        return responses.downgrade_response(report, command.version, plan, strategy)
 
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
@@ -505,7 +501,7 @@ class Handlers:
         self, request: requests.PlanDowngrade, by: str, reason: str = ""
     ) -> StartDowngrade:
         version = self._view.scheme.parse(request.version)
-        strategy = replace(DEFAULT_STRATEGY, **_changes(request.strategy))
+        strategy = _strategy(request.strategy)
         return StartDowngrade(version, by, reason, strategy, request.skip)
 
 
@@ -536,6 +532,10 @@ def _changes(options: StrategyChanges | None) -> Changes:
         return changes_in(options)
 
 
+def _strategy(options: StrategyChanges | None) -> Strategy:
+    return replace(DEFAULT_STRATEGY, **_changes(options))
+
+
 def _live_snapshot(report: ClusterReport) -> Snapshot:
     """Return the snapshot if it is current.
 
@@ -555,4 +555,4 @@ def _changed(reply: Reply) -> status.ClusterRecord:
             " could lose it",
             hint="check the replicas, then repeat the command",
         )
-    return cluster_responses.cluster_record(reply.view.record)
+    return responses.cluster_record(reply.view.record)

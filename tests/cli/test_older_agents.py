@@ -16,10 +16,9 @@ from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, V2, FakeNode, event, servin
 from peerupgrade import cli
 from peerupgrade.api.client import Client
 from peerupgrade.api.declare import Post
-from peerupgrade.api.responses.status import event_response
 from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import SetHold
-from peerupgrade.api.structs.status import Live
+from peerupgrade.api.structs.status import Event, Live
 from peerupgrade.cli.change import downgrade, upgrade
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
 from peerupgrade.core.explain.why import find_blockers
@@ -241,7 +240,7 @@ def test_an_answer_may_lack_any_field(run, node, monkeypatch, prepare, words):
 
 
 def test_an_event_may_lack_any_field(run, node, monkeypatch):
-    whole = msgspec.to_builtins(event_response(event("raised", "to 2.0")))
+    whole = msgspec.to_builtins(Event.of(event("raised", "to 2.0")))
     events = [{}, *(without(whole, field) for field in fields_of(whole))]
 
     @asynccontextmanager

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import unicodedata
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cache
-from typing import Annotated
+from types import NoneType
+from typing import Annotated, Any, Self, get_args, get_origin, get_type_hints
 
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr
@@ -73,6 +75,21 @@ class Response(Struct, frozen=True, kw_only=True):
             if at_ms is not None:
                 force_setattr(self, name, iso_time(at_ms))
 
+    @classmethod
+    def of(cls, source: object, /, **given: Any) -> Self:
+        """Make a response from a value of the core.
+
+        A field that is not given is the attribute of `source` with the same name. Either way it is
+        converted to its declared type: a version to text, a nested value to its response.
+
+        Raises:
+            AttributeError: a field is neither given nor in `source`; defaults are never used.
+        """
+        for name, convert in _converters(cls).items():
+            value = given[name] if name in given else getattr(source, name)
+            given[name] = None if value is None else convert(value)
+        return cls(**given)
+
 
 class Freshness(Response, frozen=True, kw_only=True):
     """Whether the store answered, and when.
@@ -118,3 +135,25 @@ def _times(kind: type[Response]) -> tuple[str, ...]:
     """Find the names of the times."""
     names = kind.__struct_fields__
     return tuple(name for name in names if f"{name}_ms" in names)
+
+
+@cache
+def _converters(kind: type[Response]) -> Mapping[str, Callable[[Any], Any]]:
+    """Find the converter of each field; the text of a time is derived instead."""
+    hints = get_type_hints(kind)
+    return {name: _converter(hint) for name, hint in hints.items() if name not in _times(kind)}
+
+
+def _converter(hint: Any) -> Callable[[Any], Any]:
+    """Return the function that converts a value of the core to a declared type."""
+    kind: Any = get_origin(hint) or hint
+    parts = get_args(hint)
+    if NoneType in parts:
+        (present,) = set(parts) - {NoneType}
+        return _converter(present)
+    if kind is tuple:
+        convert = _converter(parts[0])
+        return lambda values: tuple(map(convert, values))
+    if issubclass(kind, Response):
+        return lambda value: value if isinstance(value, kind) else kind.of(value)
+    return kind if kind in (str, dict) else lambda value: value

@@ -1,0 +1,598 @@
+"""Makes the responses of the HTTP API from the types of the core.
+
+`Response.of` copies the fields that have the same name in both, so only the others are here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from peerupgrade import ports
+from peerupgrade.api.structs import conversion, members, status, upgrade
+from peerupgrade.api.structs.base import Freshness
+from peerupgrade.api.structs.strategy import options_of
+from peerupgrade.api.view import ClusterReport
+from peerupgrade.core.data import progress
+from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.raise_timeline import RaiseTimeline
+from peerupgrade.core.explain.releases import releases_text
+from peerupgrade.core.explain.rollout_timeline import RolloutTimeline
+from peerupgrade.core.explain.status import NodeStatus
+from peerupgrade.core.gossip.view import GossipView, Sighting
+from peerupgrade.core.messages.packets import Condition, Heartbeat
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
+from peerupgrade.core.model.rollout import EndedRollout, TurnStep
+from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.planning.deployment import Deployment
+from peerupgrade.core.planning.downgrade import DowngradePlan
+from peerupgrade.core.planning.migrations import PlannedConversion
+from peerupgrade.core.planning.nodes import PlannedNode
+from peerupgrade.core.planning.plan import Plan
+from peerupgrade.core.planning.risks import monitoring_warnings
+from peerupgrade.core.raising.blockers import has_settled
+from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.rollout.members import is_drained
+from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
+
+_GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
+
+
+def freshness(report: ClusterReport) -> dict[str, Any]:
+    """Make the fields of `Freshness`."""
+    return asdict(
+        Freshness(
+            live=report.live,
+            note=report.note,
+            now_ms=report.now_ms,
+            as_of_ms=report.now_ms if report.live else report.as_of_ms,
+        )
+    )
+
+
+def newest_record(report: ClusterReport, node: NodeStatus) -> ClusterRecord | None:
+    """Return the record of the store, or that of the node if it is newer."""
+    stored = report.snapshot.record if report.snapshot is not None else None
+    if stored is None or node.record is None:
+        return stored or node.record
+    return node.record if is_same_and_newer(node.record, stored) else stored
+
+
+def _text(version: Version | None) -> str | None:
+    """Return the text of a version."""
+    return None if version is None else str(version)
+
+
+def _health(member: Member) -> status.Health | None:
+    """Convert the health of a member's program; None if it is not probed."""
+    if member.health is None:
+        return None
+    return status.Health.of(member.health, since_ms=member.health_since_ms)
+
+
+def _blockers(blockers: Iterable[Blocker]) -> tuple[status.Blocker, ...]:
+    return tuple(status.Blocker.of(one, urgent=one.is_urgent) for one in blockers)
+
+
+# --- the node and its cluster ---------------------------------------------------------------------
+
+
+def node_response(node: NodeStatus) -> status.NodeInfo:
+    """Make the response of `/v1/node`."""
+    return status.NodeInfo.of(
+        node,
+        lowest_supported=node.lowest,
+        revision=node.record.revision if node.record else 0,
+        master=node.epoch > 0,
+        callback_failure=node.failure,
+        master_last_contact_s=node.since_heartbeat_s,
+    )
+
+
+def acting_response(node: NodeStatus, record: ClusterRecord) -> status.Acting:
+    """Make the response of `/v1/acting`."""
+    return status.Acting.of(
+        record,
+        operating=node.operating,
+        provisional=node.provisional,
+        state=node.state,
+        settled=record.is_settled,
+    )
+
+
+def cluster_response(
+    report: ClusterReport,
+    node: NodeStatus,
+    gossip: GossipView | None,
+    listed: Iterable[members.Member] | None = None,
+) -> status.Cluster:
+    """Make the response of `/v1/cluster`; without the store, it has only what the node knows.
+
+    Args:
+        report: state of the cluster.
+        node: status of the node.
+        gossip: state of its gossip.
+        listed: the result of `member_list`, if the caller needs it as well.
+    """
+    record, snapshot = newest_record(report, node), report.snapshot
+    shown = cluster_record(record)
+    if snapshot is None:
+        return status.Cluster(
+            **asdict(shown) | freshness(report),
+            answered_by=node.name,
+            blocker_count=len(report.blockers),
+        )
+    if shown.repartition is not None and snapshot.unmoved is not None:
+        left = sum(snapshot.unmoved.values())
+        shown = replace(shown, repartition=replace(shown.repartition, records_left=left))
+    if not has_settled(snapshot):  # a member that joined later may not have confirmed yet
+        shown = replace(shown, settled=False)
+    by_version = Counter(member.installed for member in snapshot.members.values())
+    return status.Cluster(
+        **asdict(shown) | freshness(report),
+        answered_by=node.name,
+        verified=snapshot.verified,
+        member_count=len(snapshot.members),
+        members_by_installed={
+            str(version): by_version[version] for version in sorted(by_version, reverse=True)
+        },
+        degraded=tuple(
+            status.DegradedMember.of(one)
+            for one in (listed if listed is not None else member_list(report, record, gossip))
+            if one.registered and one.state != "serving"
+        ),
+        collections=tuple(
+            map(_collection_progress, progress.conversion_progress(snapshot, snapshot.now_ms))
+        ),
+        steps=tuple(map(_step_progress, progress.step_progress(snapshot, snapshot.now_ms))),
+        blocker_count=len(report.blockers),
+    )
+
+
+def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
+    """Convert the cluster record. Before there is one, all fields have their defaults."""
+    known = record if record is not None else ClusterRecord(generation="")
+    downgrade = repartition = None
+    if known.downgrade is not None:
+        downgrade = status.RequestedDowngrade.of(
+            known.downgrade, started=known.downgrade.formats_enforced
+        )
+    if known.repartition is not None:
+        repartition = status.Repartition.of(
+            known.repartition, moving=known.is_moving, records_left=None
+        )
+    return status.ClusterRecord.of(
+        known,
+        **asdict(Freshness(live=True)),
+        raising_to=known.floor if known.is_raising else None,
+        provisional=known.probation.version if known.probation is not None else None,
+        settled=known.is_settled,
+        lowest_supported=known.lowest,
+        data_pause=known.pause,
+        last_upgrade=known.completion,
+        downgrade=downgrade,
+        repartition=repartition,
+    )
+
+
+def why_response(report: ClusterReport, refused: Sequence[str] = ()) -> status.Why:
+    """Make the response of `/v1/why`; `refused`: what receivers of notifications have answered."""
+    blockers = _blockers(report.blockers)
+    return status.Why(**freshness(report), blockers=blockers, refused_notifications=tuple(refused))
+
+
+def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
+    """Make the response of `/v1/history`; entries of older releases may have fewer fields."""
+    return status.History(
+        entries=tuple(
+            status.HistoryEntry(
+                id=entry.get("id", ""),
+                at_ms=int(entry.get("at_ms", 0)),
+                kind=entry.get("kind", ""),
+                by=entry.get("by", ""),
+                epoch=int(entry.get("epoch", 0)),
+                revision=int(entry.get("revision", 0)),
+                before=entry.get("before") or None,
+                after=entry.get("after") or None,
+                inputs=entry.get("inputs", ""),
+            )
+            for entry in entries
+        )
+    )
+
+
+def raise_response(timeline: RaiseTimeline) -> status.Raise:
+    """Convert the times of one raise."""
+    slowest = (status.SlowMember(name=name, confirmed_ms=ms) for name, ms in timeline.slowest)
+    return status.Raise.of(timeline, slowest=slowest)
+
+
+# --- members and gossip ---------------------------------------------------------------------------
+
+
+def members_response(
+    report: ClusterReport, node: NodeStatus, gossip: GossipView | None
+) -> members.Members:
+    """Make the response of `/v1/members`."""
+    snapshot = report.snapshot
+    excluded = snapshot.excluded if snapshot is not None else {}
+    slots = snapshot.slots if snapshot is not None else {}
+    shown = members.Members(
+        **freshness(report),
+        members=tuple(member_list(report, newest_record(report, node), gossip)),
+        excluded=tuple(
+            members.ExcludedMember.of(excluded[name], name=name)
+            for name in sort_naturally(excluded)
+        ),
+        slots=tuple(members.Slot.of(slots[name], name=name) for name in sort_naturally(slots)),
+    )
+    if report.live or gossip is None or not gossip.sightings:
+        return shown
+    return replace(shown, note=f"{report.note}; versions and states are current, by gossip")
+
+
+def member_list(
+    report: ClusterReport, record: ClusterRecord | None, gossip: GossipView | None
+) -> list[members.Member]:
+    """List the members by name, including nodes that gossip but are not members."""
+    stored = report.snapshot.members if report.snapshot is not None else {}
+    sightings = gossip.sightings if gossip is not None else {}
+    return [
+        member_response(name, report, record, gossip)
+        for name in sort_naturally({*stored, *sightings})
+    ]
+
+
+def member_response(
+    name: str,
+    report: ClusterReport,
+    record: ClusterRecord | None,
+    gossip: GossipView | None,
+) -> members.Member:
+    """Make the response about one node, from the store and from gossip.
+
+    The store knows the members, gossip knows which nodes are reachable. While the store does not
+    answer, announcements by gossip are newer than its last snapshot.
+    """
+    snapshot = report.snapshot
+    known = snapshot.members.get(name) if snapshot is not None else None
+    seen = gossip.sightings.get(name) if gossip is not None else None
+    one = _member(name, known)
+    if seen is not None and _is_newer(seen.heartbeat, known, live=report.live):
+        one = replace(one, source="gossip", **_announced(seen.heartbeat))
+    one = replace(
+        one,
+        registered=None if snapshot is None else known is not None,
+        master=record is not None and name == record.master,
+        **asdict(_reachability(seen, gossips=gossip is not None)),
+    )
+    last_contact_ms = gossip.unreachable_since_ms(name, report.now_ms) if gossip is not None else 0
+    return _with_state(one, last_contact_ms)
+
+
+def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
+    """Check whether a node's announcement is newer than the data of the store."""
+    return known is None or (not live and heartbeat.incarnation >= known.incarnation)
+
+
+def _member(name: str, member: Member | None) -> members.Member:
+    """Convert a member without its token, which is the proof of its identity."""
+    if member is None:
+        return members.Member(name=name)
+    return members.Member(
+        name=name,
+        source="store",
+        incarnation=member.incarnation,
+        membership=str(member.membership),
+        installed=str(member.installed),
+        lowest_supported=str(member.lowest),
+        operating=_text(member.operating),
+        operating_revision=member.operating_revision,
+        callback_failure=member.failure,
+        health=_health(member),
+        drained=is_drained(member) and not _is_draining(member),
+        policy="suspend" if member.lease_ms else "freeze",
+        lease_until_ms=member.lease_until_ms,
+        release=member.release,
+        address=member.address,
+        zone=member.zone,
+        labels=dict(member.labels),
+        joined_at_ms=member.joined_at_ms,
+        changed_at_ms=member.changed_at_ms,
+    )
+
+
+def _is_draining(member: Member) -> bool:
+    """True until the drain step is complete: the member still serves, even if the step fails."""
+    return member.turn_progress is not None and member.turn_progress.step is TurnStep.DRAIN
+
+
+def _with_state(member: members.Member, last_contact_ms: int) -> members.Member:
+    """Add the worst known state of a member, and when it started."""
+    state, since_ms = member.membership, member.changed_at_ms
+    if member.gossip_state in ("suspected", "failed"):
+        state, since_ms = member.gossip_state, last_contact_ms
+    elif state == "serving" and member.health is not None and member.health.state == "unhealthy":
+        state, since_ms = "unhealthy", member.health.since_ms or since_ms
+    elif state == "serving" and member.drained:
+        state = "drained"
+    return replace(member, state=state, state_since_ms=since_ms)
+
+
+def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Topology:
+    """Make the response of `/v1/topology`."""
+    zones: dict[str, list[members.GossipNode]] = {}
+    for name in sort_naturally(gossip.sightings):
+        seen = gossip.sightings[name]
+        node = members.GossipNode(
+            name=name, **_announced(seen.heartbeat), **asdict(_reachability(seen, gossips=True))
+        )
+        zones.setdefault(node.zone, []).append(node)
+    return members.Topology(
+        answered_by=gossip.observer,
+        gossip_address=gossip.address,
+        zones=tuple(
+            members.GossipZone(name=zone, nodes=tuple(zones[zone]))
+            for zone in sort_naturally(zones)
+        ),
+        traffic=members.Traffic.of(
+            traffic,
+            unsent={str(fault): traffic.unsent[fault] for fault in sorted(traffic.unsent)},
+            refused={str(fault): traffic.refused[fault] for fault in sorted(traffic.refused)},
+        ),
+    )
+
+
+def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
+    """Make the fields that a node announces; `GossipNode` and `Member` share them."""
+    return {
+        "incarnation": heartbeat.incarnation,
+        "membership": str(heartbeat.membership),
+        "installed": heartbeat.installed,
+        "lowest_supported": heartbeat.lowest,
+        "operating": heartbeat.operating or None,
+        "zone": heartbeat.zone,
+        "labels": dict(heartbeat.labels),
+    }
+
+
+def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachability:
+    """Convert the state of a node as the answering node's gossip sees it."""
+    if seen is None:
+        return members.Reachability(gossip_state="unknown" if gossips else None)
+    condition = seen.heartbeat.condition
+    return members.Reachability(
+        gossip_state=_GOSSIP_STATES.get(condition, str(condition)),
+        reported_by=seen.heartbeat.reported_by or None,
+        last_contact_s=None if seen.last_contact_s is None else round(seen.last_contact_s, 3),
+        rtt_ms=None if seen.rtt_s is None else round(seen.rtt_s * 1000, 3),
+        gossip_address=seen.heartbeat.address,
+    )
+
+
+# --- shared data and the application's own steps --------------------------------------------------
+
+
+def _collection_progress(one: progress.CollectionProgress) -> conversion.CollectionProgress:
+    """Convert the progress of one collection."""
+    return conversion.CollectionProgress(
+        name=one.collection,
+        format=one.target or None,
+        records=one.total,
+        records_by_format=dict(one.view.counts),
+        to_convert=one.left,
+        progress=one.share,
+        remaining_s=one.remaining_s if one.left else None,
+        converter=one.view.converter or None,
+        parked=len(one.view.parked),
+        skipped=one.view.skipped,
+    )
+
+
+def _step_progress(one: progress.StepProgress) -> conversion.StepProgress:
+    """Convert the progress of one step."""
+    return conversion.StepProgress.of(
+        one.state,
+        units=one.state.total,
+        units_done=one.state.done,
+        progress=one.share,
+        remaining_s=None if one.state.finished else one.remaining_s,
+    )
+
+
+def rehearsal_response(found: Sequence[Rehearsal]) -> conversion.Rehearsal:
+    """Make the response of `/v1/upgrade/rehearse`."""
+    return conversion.Rehearsal(
+        ok=not any(one.failed for one in found),
+        collections=tuple(map(_collection_rehearsal, found)),
+    )
+
+
+def _collection_rehearsal(one: Rehearsal) -> conversion.CollectionRehearsal:
+    """Convert the rehearsal of one collection."""
+    return conversion.CollectionRehearsal.of(
+        one,
+        name=one.collection,
+        format=one.target,
+        records=sum(one.records.values()),
+        records_by_format=one.records,
+        reversible=one.is_reversible,
+        unkept=sorted(one.unkept),
+        before_bytes=one.bytes_before,
+        after_bytes=one.bytes_after,
+    )
+
+
+# --- rollouts -------------------------------------------------------------------------------------
+
+
+def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrade.Upgrade:
+    """Make the response of `/v1/upgrade`."""
+    snapshot = report.snapshot
+    record = snapshot.record if snapshot is not None else None
+    view = None
+    if snapshot is not None:  # which may have been read a while ago
+        view = rollout_view(replace(snapshot, now_ms=report.now_ms))
+    return upgrade.Upgrade(
+        **freshness(report),
+        acting=_text(record.acting if record is not None else None),
+        rollout=_rollout(view, gossip) if view is not None else None,
+        last_rollout=_ended(record.rollout_end if record is not None else None),
+        last_task=_ended(record.task_end if record is not None else None),
+        warnings=(*_mixed_releases(snapshot), *(_warnings(view) if view is not None else ())),
+        blockers=_blockers(report.blockers),
+    )
+
+
+def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
+    found, differ = releases_text(snapshot.members.values() if snapshot is not None else ())
+    if differ:
+        yield f"peerupgrade itself is being upgraded: {found}"
+
+
+def _warnings(view: RolloutView) -> tuple[str, ...]:
+    """Warn about failures that the rollout would not detect."""
+    if view.rollout.rollback or view.rollout.aborted or view.rollout.prepare_only:
+        return ()
+    pending = (part.member for part in view.members if part.state in ("waiting", "in_progress"))
+    version = view.rollout.version if view.rollout.can_be_rolled_back else None
+    return tuple(monitoring_warnings(pending, view.rollout.strategy, version))
+
+
+def _rollout(view: RolloutView, gossip: GossipView | None) -> upgrade.Rollout:
+    return upgrade.Rollout.of(
+        view.rollout,
+        strategy=options_of(view.rollout.strategy),
+        done=view.done,
+        total=len(view.members),
+        remaining_s=view.remaining_s,
+        members=(_rollout_member(part, gossip) for part in view.members),
+    )
+
+
+def _rollout_member(part: MemberProgress, gossip: GossipView | None) -> upgrade.RolloutMember:
+    member, work = part.member, part.turn_progress
+    return upgrade.RolloutMember.of(
+        member,
+        name=member.id,
+        reachable=None if gossip is None else member.id not in gossip.unreachable,
+        state=part.state,
+        step=work.step if work else None,
+        step_state=work.state if work else None,
+        attempt=work.attempt if work else None,
+        note=work.note if work else "",
+        health=_health(member),
+    )
+
+
+def _ended(end: EndedRollout | None) -> upgrade.EndedRollout | None:
+    if end is None:
+        return None
+    duration_s = (end.ended_at_ms - end.started_at_ms) / 1000
+    return upgrade.EndedRollout.of(end, outcome=outcome(end), duration_s=duration_s)
+
+
+def timeline_response(timeline: RolloutTimeline | None) -> upgrade.Timeline:
+    """Make the response of `/v1/upgrade/timeline`."""
+    if timeline is None:
+        return upgrade.Timeline()
+    nodes = (
+        upgrade.TimelineNode(name=name, parts=tuple(map(upgrade.TimelinePart.of, parts)))
+        for name, parts in timeline.nodes.items()
+    )
+    return upgrade.Timeline.of(timeline, duration_s=timeline.lasted_s, nodes=nodes)
+
+
+# --- plans ----------------------------------------------------------------------------------------
+
+
+def plan_response(report: ClusterReport, plan: Plan, no_rehearsal: str) -> upgrade.UpgradePlan:
+    """Make the response of `/v1/upgrade/plan`."""
+    return upgrade.UpgradePlan.of(
+        plan,
+        **freshness(report),
+        lowest_supported=plan.lowest,
+        strategy=options_of(plan.strategy),
+        order=map(_planned_node, plan.order),
+        batches=(
+            upgrade.Batch.of(one, nodes=one.members, starts_at_ms=one.begins_at_ms)
+            for one in plan.batches
+        ),
+        starts_at_ms=plan.opens_at_ms,
+        duration_s=plan.lasts_s,
+        done=map(_planned_node, plan.done),
+        zones=(upgrade.Capacity.of(one, zone=one.name) for one in plan.zones),
+        steps=(upgrade.PlannedSteps.of(one, nodes=one.members) for one in plan.steps),
+        collections=map(_planned_conversion, plan.conversions),
+        no_rehearsal=no_rehearsal,
+        blockers=_blockers(plan.blockers),
+        current_blockers=_blockers(plan.current_blockers),
+    )
+
+
+def _planned_node(turn: PlannedNode) -> upgrade.PlannedNode:
+    return upgrade.PlannedNode.of(
+        turn.member,
+        name=turn.member.id,
+        reachable=turn.is_reachable,
+        master=turn.is_master,
+        resigns=turn.hands_over,
+        slot_by=turn.slot_by or None,
+    )
+
+
+def _planned_conversion(change: PlannedConversion) -> upgrade.PlannedConversion:
+    return upgrade.PlannedConversion.of(
+        _collection_progress(change.progress),
+        to_convert=change.progress.left if change.progress.target else None,
+        estimated_s=change.estimated_s,
+        rehearsal=None if change.rehearsal is None else _collection_rehearsal(change.rehearsal),
+    )
+
+
+def downgrade_response(
+    report: ClusterReport, version: Version, plan: DowngradePlan, strategy: Strategy | None
+) -> upgrade.DowngradePlan:
+    """Make the response of `/v1/downgrade/plan`; `strategy`: None if nothing is to be installed."""
+    snapshot = report.snapshot
+    record = snapshot.record if snapshot is not None else None
+    acting = record.acting if record is not None else None
+    collections = snapshot.whole_collections.values() if snapshot is not None else ()
+    return upgrade.DowngradePlan.of(
+        plan,
+        **freshness(report),
+        ok=not plan.obstacles,
+        version=version,
+        acting=acting,
+        lowers=acting is not None and version < acting,
+        records=sum(sum(view.counts.values()) for view in collections),
+        strategy=options_of(strategy) if strategy is not None else None,
+    )
+
+
+def deployment_response(
+    report: ClusterReport, versions: tuple[Version, Version], deployment: Deployment
+) -> upgrade.Deployment:
+    """Make the response of `/v1/can-deploy`."""
+    record = report.snapshot.record if report.snapshot is not None else None
+    installed, lowest = versions
+    refusal = deployment.refusal
+    return upgrade.Deployment(
+        **freshness(report),
+        ok=deployment.ok,
+        version=str(installed),
+        lowest_supported=str(lowest),
+        acting=_text(record.acting if record is not None else None),
+        data=_text(record.data if record is not None else None),
+        new_node=upgrade.Admission.of(deployment.newcomer),
+        member=upgrade.Admission.of(deployment.member),
+        error=refusal.message if refusal is not None else "",
+        hint=refusal.hint if refusal is not None else "",
+    )

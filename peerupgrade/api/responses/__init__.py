@@ -1,1 +1,0 @@
-"""Makes the responses of the HTTP API from the types of the core."""
