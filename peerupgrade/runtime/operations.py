@@ -75,7 +75,7 @@ from peerupgrade.runtime.waiters import Waiters, finishes_within
 from peerupgrade.secrecy import masked
 
 _STORE_TIMEOUT_S = 1.5
-_FOLLOW_S = 1.0
+_REPORT_INTERVAL_S = 1.0
 _COMMAND_ATTEMPTS = 10
 
 
@@ -146,7 +146,11 @@ class Operations:
         return self._report(self._last_snapshot, failure, live, as_of_ms, self._store_now_ms())
 
     def cached_report(self) -> ClusterReport:
-        """Report without asking the store; only the master knows the members."""
+        """Report without asking the store.
+
+        Only the master knows the members. Other nodes have no snapshot, and report only their own
+        blockers.
+        """
         master, failure = self.core.master, self.ports.bus.failure
         now_ms = self._store_now_ms()
         if master.snapshot is not None:
@@ -157,7 +161,7 @@ class Operations:
         )
 
     async def follow(self) -> AsyncGenerator[ClusterReport]:
-        """Report once a second, without asking a store that has no news."""
+        """Yield a report once a second; the store is not asked while nothing changes."""
         copy, clock = Following(self._last_snapshot), self.ports.clock
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         listening = asyncio.create_task(self.ports.bus.listen(copy.receive, members=True))
@@ -175,7 +179,7 @@ class Operations:
                 now_ms = self._store_now_ms()
                 as_of_ms = now_ms if live else as_of_ms
                 yield self._report(copy.snapshot, failure, live, as_of_ms, now_ms)
-                await asyncio.sleep(_FOLLOW_S)
+                await asyncio.sleep(_REPORT_INTERVAL_S)
         finally:
             listening.cancel()
 
@@ -262,7 +266,7 @@ class Operations:
     async def wait_newer(self, revision: int, timeout_s: float) -> ClusterRecord | None:
         """Wait for a record newer than `revision`; return the newest one that the node has saved.
 
-        Before that, the node does not follow it.
+        Before that, the node does not apply it.
         """
 
         def is_newer() -> bool:
@@ -273,7 +277,7 @@ class Operations:
         return self.core.membership.record
 
     def events(self) -> AsyncGenerator[NodeEvent]:
-        """Follow events from now on; a slow reader loses the oldest ones."""
+        """Yield events from now on; a slow reader loses the oldest ones."""
         return self.event_log.listen()
 
     async def doctor(self) -> list[Finding]:
@@ -310,7 +314,10 @@ class Operations:
         return await read_raises(self.ports.store)
 
     def output(self, newer_than: int, count: int) -> Sequence[OutputLine]:
-        """Return what the program and the steps have printed; see `NodeView`."""
+        """Return up to `count` lines of output, oldest first: newer than an id, or the last ones.
+
+        They are from the program and the steps of an agent; a node in a program has none.
+        """
         return self.application.output(newer_than, count)
 
     async def failing_commands(self, version: str) -> Mapping[str, Sequence[ConfigError]]:
@@ -324,6 +331,9 @@ class Operations:
 
     async def submit(self, request: OperatorRequest | Resolve) -> Reply:
         """Submit a change to the store.
+
+        Returns:
+            `Done`, or `Resolved`; any other reply is raised as an error.
 
         Raises:
             KeyError: there is no member of this name.
