@@ -16,11 +16,13 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Annotated, Any, NamedTuple, TypeAlias, TypeVar, assert_never
+from operator import attrgetter
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 from msgpack import Unpacker, UnpackException  # type: ignore[import-untyped]
 from msgspec import Meta, Raw, Struct
+from msgspec.structs import astuple
 
 from peerupgrade.core.messages.packets import (
     Ack,
@@ -68,6 +70,7 @@ _Text = Annotated[str, Meta(max_length=TEXT_CHARS_MAX)]
 _Count = Annotated[int, Meta(ge=0, le=_COUNT_MAX)]
 _Bits = Annotated[int, Meta(ge=0)]  # 64 bits
 _News = Annotated[list[Raw], Meta(max_length=NEWS_MAX)]
+_Heartbeats = Annotated[list[Raw], Meta(max_length=HEARTBEATS_MAX)]
 
 _T = TypeVar("_T")
 
@@ -80,29 +83,14 @@ def packet_to_bytes(packet: Packet) -> bytes:
     Raises:
         FrameError: it contains invalid text, or a number with more than 64 bits.
     """
-    match packet:
-        case Ping():
-            body: tuple[object, ...] = (packet.sequence, packet.target, packet.address)
-            kind = 1
-        case PingRequest():
-            body = (packet.sequence, packet.target, packet.target_address, packet.address)
-            kind = 2
-        case Ack():
-            body, kind = (packet.sequence, packet.target), 3
-        case Update():
-            body, kind = (_record_to_raw(packet.record), packet.relay_until), 4
-        case Table():
-            body, kind = (_record_to_raw(packet.record), packet.answer_to), 5
-        case _:
-            assert_never(packet)
-    beats = packet.heartbeats if isinstance(packet, Table) else packet.news
-    digest = packet.digest
+    layout = _BY_TYPE[type(packet)]
+    sender, digest, *body, beats = layout.values(packet)
+    if layout.has_record:
+        body[0] = _record_to_raw(body[0])
     head = (digest.generation, digest.revision, digest.epoch, digest.table)
     try:
-        return b"%c%b" % (
-            kind,
-            _encode((packet.sender, head, *body, [_heartbeat_to_array(beat) for beat in beats])),
-        )
+        array = (sender, head, *body, list(map(_heartbeat_to_array, beats)))
+        return layout.kind + _encode(array)
     except (UnicodeError, OverflowError) as error:
         raise FrameError(FrameFault.MALFORMED, f"a packet cannot be encoded ({error})") from error
 
@@ -115,16 +103,21 @@ def packet_from_bytes(payload: bytes) -> Packet:
     """
     if not payload:
         raise FrameError(FrameFault.TOO_SHORT, "a frame has no payload")
-    kind = _KINDS.get(payload[0])
-    if kind is None:
+    layout = _BY_KIND.get(payload[0])
+    if layout is None:
         raise FrameError(
             FrameFault.UNKNOWN_KIND, f"this release does not know packets of kind {payload[0]}"
         )
-    body = memoryview(payload)[1:]
+    body = payload[1:]
     try:
         if len(body) > _SHALLOW_BYTES:
             _check_depth(body)
-        return kind.build(kind.decode(body))
+        sender, digest, *values, raw = astuple(layout.decode(body))
+        beats = tuple(map(_heartbeat, raw)) if raw else ()
+        if layout.has_record:
+            record, receiver = values
+            return layout.packet(sender, _digest(digest), beats, _record(record), receiver)
+        return layout.packet(sender, _digest(digest), *values, beats)
     # Wrong types, invalid text, huge numbers, deep nesting.
     except (DataError, ValueError, RecursionError, UnpackException) as error:
         reason = str(error) or type(error).__name__
@@ -133,7 +126,7 @@ def packet_from_bytes(payload: bytes) -> Packet:
         ) from error
 
 
-def _check_depth(body: memoryview) -> None:
+def _check_depth(body: bytes) -> None:
     unpacker = Unpacker(max_buffer_size=len(body))
     unpacker.feed(body)
     unpacker.skip()  # fails with more than 1,024 levels
@@ -215,10 +208,6 @@ def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
 
 
 _heartbeat = _cached(_heartbeat_from_bytes, 4096)
-
-
-def _heartbeats(raw: list[Raw]) -> tuple[Heartbeat, ...]:
-    return tuple([_heartbeat(one) for one in raw])
 
 
 # --- records --------------------------------------------------------------------------------------
@@ -306,98 +295,46 @@ _decode_digest = msgspec.msgpack.Decoder(_Digest).decode
 
 
 def _digest_from_bytes(data: bytes) -> Digest:
-    digest = _decode_digest(data)
-    return Digest(digest.generation, digest.revision, digest.epoch, digest.table)
+    return Digest(*astuple(_decode_digest(data)))
 
 
 _digest = _cached(_digest_from_bytes, 256)
 
 
-class _Head(Struct, array_like=True, gc=False, frozen=True):
-    sender: _Name
-    digest: Raw
+class _Layout:
+    """The array of one kind of packet, for writing and for reading.
+
+    Args:
+        kind: first byte of the payload.
+        packet: its type.
+        fields: those after the sender and the digest, with their limits. A record comes first and
+            the heartbeats come last; the others are in the order of the type.
+    """
+
+    def __init__(self, kind: int, packet: Callable[..., Packet], **fields: Any) -> None:
+        fields = {"sender": _Name, "digest": Raw, **fields}
+        array = msgspec.defstruct("Array", list(fields.items()), array_like=True, gc=False)
+        self.kind = bytes([kind])
+        self.packet = packet
+        self.values = attrgetter(*fields)
+        self.has_record = "record" in fields
+        self.decode = msgspec.msgpack.Decoder(array).decode
 
 
-class _Ping(_Head, array_like=True, gc=False, frozen=True):
-    sequence: _Count
-    target: _Name
-    address: _Text
-    news: _News
-
-
-class _PingRequest(_Head, array_like=True, gc=False, frozen=True):
-    sequence: _Count
-    target: _Name
-    target_address: _Text
-    address: _Text
-    news: _News
-
-
-class _Ack(_Head, array_like=True, gc=False, frozen=True):
-    sequence: _Count
-    target: _Name
-    news: _News
-
-
-class _Update(_Head, array_like=True, gc=False, frozen=True):
-    record: Raw
-    relay_until: _Name
-    news: _News
-
-
-class _Table(_Head, array_like=True, gc=False, frozen=True):
-    record: Raw
-    answer_to: _Text
-    heartbeats: Annotated[list[Raw], Meta(max_length=HEARTBEATS_MAX)]
-
-
-def _ping(p: _Ping) -> Ping:
-    return Ping(p.sender, _digest(p.digest), p.sequence, p.target, p.address, _heartbeats(p.news))
-
-
-def _ping_request(p: _PingRequest) -> PingRequest:
-    return PingRequest(
-        p.sender,
-        _digest(p.digest),
-        p.sequence,
-        p.target,
-        p.target_address,
-        p.address,
-        _heartbeats(p.news),
-    )
-
-
-def _ack(p: _Ack) -> Ack:
-    return Ack(p.sender, _digest(p.digest), p.sequence, p.target, _heartbeats(p.news))
-
-
-def _update(p: _Update) -> Update:
-    return Update(
-        p.sender, _digest(p.digest), _heartbeats(p.news), _record(p.record), p.relay_until
-    )
-
-
-def _table(p: _Table) -> Table:
-    return Table(
-        p.sender, _digest(p.digest), _heartbeats(p.heartbeats), _record(p.record), p.answer_to
-    )
-
-
-class _Kind(NamedTuple):
-    decode: Callable[[memoryview], Any]
-    build: Callable[[Any], Packet]
-
-
-def _kind(shape: type[Struct], build: Callable[[Any], Packet]) -> _Kind:
-    return _Kind(msgspec.msgpack.Decoder(shape).decode, build)
-
-
-_Kinds: TypeAlias = dict[int, _Kind]
-
-_KINDS: _Kinds = {
-    1: _kind(_Ping, _ping),
-    2: _kind(_PingRequest, _ping_request),
-    3: _kind(_Ack, _ack),
-    4: _kind(_Update, _update),
-    5: _kind(_Table, _table),
-}
+_LAYOUTS = (
+    _Layout(1, Ping, sequence=_Count, target=_Name, address=_Text, news=_News),
+    _Layout(
+        2,
+        PingRequest,
+        sequence=_Count,
+        target=_Name,
+        target_address=_Text,
+        address=_Text,
+        news=_News,
+    ),
+    _Layout(3, Ack, sequence=_Count, target=_Name, news=_News),
+    _Layout(4, Update, record=Raw, relay_until=_Name, news=_News),
+    _Layout(5, Table, record=Raw, answer_to=_Text, heartbeats=_Heartbeats),
+)
+_BY_KIND = {layout.kind[0]: layout for layout in _LAYOUTS}
+_BY_TYPE = {layout.packet: layout for layout in _LAYOUTS}
