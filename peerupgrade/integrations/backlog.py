@@ -7,17 +7,22 @@ version, no job of an older one can appear any more, and a migration waits for t
 The data version rises after it, and only then is a release admitted that does not support the older
 version.
 
-A job that is sent again, such as a retry, keeps its version and its record.
+A job that is sent again, such as a retry, keeps its version and its record. A record expires, so
+that a lost job does not hold the upgrade for ever. Only its queue can tell a lost job from a late
+one, so the migration also reads every queue that can be read.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import cache, partial
+from typing import Any, TypeAlias
 from uuid import uuid4
 
-from peerupgrade.errors import StaleVersionError, UnavailableError
+from peerupgrade.errors import DataError, StaleVersionError, UnavailableError
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.steps import StepContext
 
@@ -26,6 +31,9 @@ KEY = "peerupgrade-key"  # header with the key of its record
 _DAY_S = 86_400.0
 _COUNT_S = 1.0
 _WRITES, _REWRITE_S = 20, 0.05
+_SCHEDULE = "schedule "  # begins the key of a record that stands for repeated schedules
+
+QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # queue and headers of each
 
 
 class Backlog:
@@ -34,9 +42,8 @@ class Backlog:
     Args:
         node: a node that has not started.
         name: of the collection.
-        ttl_s: longest time from the moment when a job is due, or has failed, to its end. A job that
-            is lost is waited for until then. 0: no limit, so it is waited for until its record is
-            deleted.
+        ttl_s: time after which a job counts as lost, from the moment when it is due or has failed,
+            unless a watched queue still has it. 0: no limit, so a lost job counts until `give_up`.
     """
 
     def __init__(self, node: Node, name: str = "jobs", *, ttl_s: float = _DAY_S) -> None:
@@ -45,6 +52,7 @@ class Backlog:
         self._ttl_s = ttl_s
         self._jobs = node.collection(name)
         self._jobs.format("0")
+        self._queues: list[Callable[[], QueuedJobs]] = []
 
     def drain_before(self, version: str) -> None:
         """Keep the data version below `version` until all older jobs are done.
@@ -52,6 +60,20 @@ class Backlog:
         Call it for each version that has changed the format of jobs, before the node starts.
         """
         self._node.migration(version, name=f"drain-{self._name}")(self._drain)
+
+    def watch(self, read_queues: Callable[[], QueuedJobs]) -> None:
+        """Wait for the jobs that a function finds in their queues, too, however old they are."""
+        self._queues.append(read_queues)
+
+    async def give_up(self, *, before: str) -> int:
+        """Delete the records of all jobs and schedules of older versions; return their number.
+
+        Call it when you know that they are lost. Jobs in a watched queue still count.
+        """
+        keys = await self._older(before)
+        for key in keys:
+            await _repeat(partial(self._jobs.delete, key))
+        return len(keys)
 
     async def add(self, version: str, *, due_in_s: float = 0.0, job: str = "") -> dict[str, str]:
         """Record a job that is about to be sent, and return headers to send with it.
@@ -69,6 +91,10 @@ class Backlog:
         ttl_s = self._lasts_s(due_in_s)
         await _repeat(lambda: self._jobs.put(key, version, ttl_s=ttl_s))
         return {KEY: key}
+
+    async def add_schedule(self, task: str, version: str) -> None:
+        """Record that a task is repeated with arguments of a version; errors as for `add`."""
+        await _repeat(lambda: self._jobs.put(_schedule_key(task, version), version))
 
     def _lasts_s(self, due_in_s: float) -> float:
         return self._ttl_s and self._ttl_s + max(0.0, due_in_s)
@@ -93,31 +119,86 @@ class Backlog:
         Args:
             is_waiting: tells whether the queue still has a job with this name.
         """
-        record = self._node.status().record
-        if record is None or not record.is_settled or record.data == record.acting:
-            return  # a job that was just recorded may not have been sent yet
-        async for key in self._older(str(record.acting)):
+        for key in await self._awaited():
             _, _, job = key.partition(":")
-            if job and not await is_waiting(job):
+            if job and not key.startswith(_SCHEDULE) and not await is_waiting(job):
                 await self.remove({KEY: key})
 
+    async def forget_schedules(
+        self, read_schedules: Callable[[], AsyncIterator[tuple[str, str]]]
+    ) -> None:
+        """Remove schedules that were deleted, while older jobs are waited for.
+
+        Args:
+            read_schedules: yields the task and the version of every repeated schedule.
+        """
+        if recorded := {key for key in await self._awaited() if key.startswith(_SCHEDULE)}:
+            for key in recorded - {_schedule_key(*one) async for one in read_schedules()}:
+                await self.remove({KEY: key})
+
+    async def _awaited(self) -> list[str]:
+        """Return the keys of the records that hold back the data version."""
+        record = self._node.status().record
+        if record is None or not record.is_settled or record.data == record.acting:
+            return []  # a job that was just recorded may not have been sent yet
+        return await self._older(str(record.acting))
+
     async def _drain(self, step: StepContext) -> None:
-        """Wait until no job of an older version is left."""
+        """Wait until no job of an older version is left.
+
+        Raises:
+            DataError: a schedule would send such jobs for ever.
+        """
         total = 0
-        lost = f"a job counts as lost {self._ttl_s:g} s after it was due or has failed, and "
-        note = f"{lost if self._ttl_s else ''}repeated schedules do not count"
-        while left := len([key async for key in self._older(step.version)]):
+        while True:
+            left, note = await self._count_recorded(step.version)
+            if not left:
+                left, note = await self._count_queued(step.version)
+            if not left:  # a late job may have left its queue meanwhile, and have a record again
+                left, note = await self._count_recorded(step.version)
+            if not left:
+                return
             total = max(total, left)
             await step.save({"note": note}, done=total - left, total=total)
             await asyncio.sleep(_COUNT_S)
 
-    async def _older(self, version: str) -> AsyncIterator[str]:
-        """Yield the keys of jobs that were made under an older version."""
+    async def _count_recorded(self, version: str) -> tuple[int, str]:
+        """Return the number of older jobs that have a record, and a note for operators."""
+        keys = await self._older(version)
+        if schedules := sorted(key for key in keys if key.startswith(_SCHEDULE)):
+            others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
+            raise DataError(
+                f"a {schedules[0]}{others} keeps sending jobs with its old arguments",
+                hint="create it again and delete the old one, while the scheduler runs",
+            )
+        if not self._ttl_s:
+            return len(keys), f"if they are lost, call Backlog.give_up(before={version!r})"
+        unless = "unless its queue still has it" if self._queues else "even if it still waits"
+        lost = f"a job counts as lost {self._ttl_s:g} s after it was due or has failed"
+        return len(keys), f"{lost}, {unless}"
+
+    async def _count_queued(self, version: str) -> tuple[int, str]:
+        """Return the number of older jobs in the watched queues, and a note for operators."""
+        is_older, found = self._is_older_than(version), Counter[str]()
+        for read_queues in self._queues:
+            async for queue, headers in read_queues():
+                if VERSION in headers and is_older(headers[VERSION]):
+                    found[queue] += 1
+        remedy = "if no worker takes them, start one or delete them there"
+        return found.total(), f"older jobs still wait in {', '.join(sorted(found))}: {remedy}"
+
+    async def _older(self, version: str) -> list[str]:
+        """Return the keys of the records that were made under an older version."""
+        is_older = self._is_older_than(version)
+        return [job.key async for job in self._jobs.scan(1000) if is_older(job.value)]
+
+    def _is_older_than(self, version: str) -> Callable[[str], bool]:
         parse = self._node.scheme.parse
-        newest = parse(version)
-        async for job in self._jobs.scan(1000):
-            if parse(job.value) < newest:
-                yield job.key
+        return cache(lambda other: parse(other) < parse(version))
+
+
+def _schedule_key(task: str, version: str) -> str:
+    return f"{_SCHEDULE}of {task} from {version}"
 
 
 async def _repeat(write: Callable[[], Awaitable[object]]) -> None:

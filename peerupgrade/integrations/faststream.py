@@ -8,14 +8,18 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from copy import copy
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from faststream import AckPolicy, BaseMiddleware, ContextRepo, PublishCommand, StreamMessage
 from faststream.exceptions import AckMessage, HandlerException
 from faststream.message.message import AckStatus
 
-from peerupgrade.integrations.backlog import Backlog, guard_job, headers_of_new_job
+from peerupgrade.integrations.backlog import Backlog, QueuedJobs, guard_job, headers_of_new_job
+from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.runtime.node import Node
+
+if TYPE_CHECKING:
+    from faststream.redis import RedisBroker
 
 
 def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[..., BaseMiddleware]:
@@ -29,6 +33,29 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
             sent one by one. Default: none.
     """
     return partial(_Middleware, node=node, backlog=backlog)
+
+
+def watch_queues(broker: RedisBroker, backlog: Backlog) -> None:
+    """Let a backlog wait for every message that the broker's subscribers have yet to handle.
+
+    It reads their lists, and their streams that have a group of consumers.
+    """
+
+    async def read_queues() -> QueuedJobs:
+        client = await broker.connect()
+        subscribers: list[Any] = broker.subscribers
+        for one in subscribers:
+            if queue := getattr(one, "list_sub", None):
+                messages = waiting_in_list(client, queue.name, grows_left=False)
+            elif (queue := getattr(one, "stream_sub", None)) and queue.group:
+                messages = waiting_in_stream(client, queue.name, b"__data__", queue.group)
+            else:
+                continue
+            async for message in messages:
+                _, headers = one.config.message_format.parse(message)
+                yield queue.name, headers
+
+    backlog.watch(read_queues)
 
 
 class _Middleware(BaseMiddleware):

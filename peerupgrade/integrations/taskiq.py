@@ -3,26 +3,53 @@
 broker = RedisStreamBroker(url).with_middlewares(NodeMiddleware(node, Backlog(node)))
 
 Theory of operation: taskiq passes each message that it sends to `pre_send`, retries and jobs of a
-schedule included. Those have labels already, and keep them. It has no hook for a new schedule, so
-importing this module adds one to `AsyncKicker`, for brokers with the middleware.
+schedule included. Those have labels already, and keep them. It has no hooks for schedules, so
+importing this module adds them to `AsyncKicker`, `CreatedSchedule` and `TaskiqScheduler`. They act
+only for brokers with the middleware.
 """
 
 from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+import inspect
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from copy import copy
 from datetime import UTC, datetime
 from typing import Any, TypeAlias
 from weakref import WeakKeyDictionary
 
-from taskiq import AsyncBroker, BrokerMessage, TaskiqMessage, TaskiqMiddleware, TaskiqResult
+from redis.asyncio import Redis
+from taskiq import (
+    AsyncBroker,
+    BrokerMessage,
+    ScheduleSource,
+    TaskiqMessage,
+    TaskiqMiddleware,
+    TaskiqResult,
+    TaskiqScheduler,
+)
 from taskiq.kicker import AsyncKicker
+from taskiq.scheduler.created_schedule import CreatedSchedule
 
-from peerupgrade.integrations.backlog import KEY, VERSION, Backlog, guard_job, headers_of_new_job
+from peerupgrade.integrations.backlog import (
+    KEY,
+    VERSION,
+    Backlog,
+    QueuedJobs,
+    guard_job,
+    headers_of_new_job,
+)
+from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.runtime.node import Node
+from peerupgrade.secrecy import masked
 
+log = logging.getLogger("peerupgrade")
+
+_FORGET_S = 2.0
+_SCHEDULED = "schedule_id"  # label of jobs that the scheduler sends
 _REQUEUED = "X-Taskiq-requeue"  # label that counts how often a job was put back
 _DELAYS_S = ("delay", "x_delay")  # labels of jobs that the broker delivers later
 
@@ -46,19 +73,24 @@ class NodeMiddleware(TaskiqMiddleware):
         self._backlog = backlog
         # By the task that runs them. If taskiq drops one of these, its guards end with it.
         self._guards: WeakKeyDictionary[Any, list[_Guard]] = WeakKeyDictionary()
+        self.sources: Sequence[ScheduleSource] = ()  # of the broker's scheduler
+        self._forgetting: asyncio.Task[None] | None = None
 
     def set_broker(self, broker: AsyncBroker) -> None:
-        """Remove jobs from the backlog that the broker cannot send; taskiq has no hook for it."""
+        """Let the backlog watch the broker's queues, and drop jobs that cannot be sent."""
         super().set_broker(broker)
         backlog, send = self._backlog, broker.kick
         if backlog is None:
             return
+        if _has_redis_queues(broker):
+            backlog.watch(functools.partial(_read_redis_queues, broker))
 
         async def kick(message: BrokerMessage) -> None:
             try:
                 await send(message)
             except Exception:
-                await backlog.remove(message.labels)
+                if _SCHEDULED not in message.labels:  # the scheduler sends it again
+                    await backlog.remove(message.labels)
                 raise
 
         broker.kick = kick  # type: ignore[method-assign]
@@ -68,11 +100,32 @@ class NodeMiddleware(TaskiqMiddleware):
         if self._runs_node:
             await self._node.__aenter__()
             await self._node.serve()
+        if self._backlog and self.sources and not self._forgetting:
+            self._forgetting = asyncio.create_task(self._forget_deleted(self._backlog))
 
     async def shutdown(self) -> None:
         """Stop the node of a worker or scheduler."""
+        if self._forgetting is not None:
+            self._forgetting.cancel()
+            self._forgetting = None
         if self._runs_node:
             await self._node.stop()
+
+    async def _forget_deleted(self, backlog: Backlog) -> None:
+        """Remove repeated schedules from the backlog that no source has any more."""
+
+        async def read_schedules() -> AsyncIterator[tuple[str, str]]:
+            for source in self.sources:
+                for one in await source.get_schedules():
+                    if one.time is None and VERSION in one.labels:
+                        yield one.task_name, one.labels[VERSION]
+
+        while True:
+            await asyncio.sleep(_FORGET_S)
+            try:
+                await backlog.forget_schedules(read_schedules)
+            except Exception as error:  # noqa: BLE001 - a source may use any database
+                log.warning("cannot check which schedules were deleted: %s", masked(repr(error)))
 
     @property
     def _runs_node(self) -> bool:
@@ -84,18 +137,33 @@ class NodeMiddleware(TaskiqMiddleware):
         message.labels.update(await self._labels(message.labels, delay_s))
         return message
 
-    async def schedule(self, labels: dict[str, Any], at: datetime | None) -> dict[str, str]:
-        """Return labels for a job that is scheduled; `at`: its time, None if it is repeated.
+    @asynccontextmanager
+    async def scheduling(
+        self, task: str, labels: dict[str, Any], at: datetime | None
+    ) -> AsyncIterator[dict[str, str]]:
+        """Record a job while it is scheduled, and yield labels to add to those that it has.
 
-        A repeated one is recorded each time that it is sent.
+        Args:
+            task: name of its task.
+            labels: of the job.
+            at: its time; None if it is repeated.
         """
         if at is None:
-            return {} if VERSION in labels else await headers_of_new_job(self._node, None)
-        due = at if at.tzinfo is not None else at.replace(tzinfo=UTC)  # as taskiq reads it
-        return await self._labels(labels, (due - datetime.now(UTC)).total_seconds())
+            async with self._node.guard() as operating:  # or the scheduler could forget it too soon
+                version = labels.get(VERSION, operating)
+                if self._backlog is not None:
+                    await self._backlog.add_schedule(task, version)
+                yield {VERSION: version}
+            return
+        added = await self._labels(labels, _due_in_s(at))
+        try:
+            yield added
+        except BaseException:
+            await self.unschedule(added)
+            raise
 
     async def unschedule(self, labels: dict[str, str]) -> None:
-        """Remove a job from the backlog that could not be scheduled."""
+        """Remove a job from the backlog that is not scheduled after all."""
         if self._backlog is not None:
             await self._backlog.remove(labels)
 
@@ -130,30 +198,87 @@ class NodeMiddleware(TaskiqMiddleware):
         await stack.aclose()
 
 
+def _due_in_s(at: datetime) -> float:
+    due = at if at.tzinfo is not None else at.replace(tzinfo=UTC)  # as taskiq reads it
+    return (due - datetime.now(UTC)).total_seconds()
+
+
+def _has_redis_queues(broker: AsyncBroker) -> bool:
+    """True for the brokers of taskiq-redis that keep jobs; that package need not be installed."""
+    return any(
+        kind.__module__.startswith("taskiq_redis.")
+        and kind.__name__.startswith(("ListQueue", "RedisStream"))
+        for kind in type(broker).__mro__
+    )
+
+
+async def _read_redis_queues(broker: Any) -> QueuedJobs:
+    """Yield the jobs in the queues of a broker, and in those that its tasks name."""
+    named = (task.labels.get("queue_name") for task in broker.get_all_tasks().values())
+    queues = {broker.queue_name, *getattr(broker, "additional_streams", ()), *filter(None, named)}
+    async with _redis_client(broker) as client:
+        for queue in queues:
+            async for message in (
+                waiting_in_stream(client, queue, b"data", broker.consumer_group_name)
+                if hasattr(broker, "consumer_group_name")
+                else waiting_in_list(client, queue, grows_left=True)
+            ):
+                labels = {}
+                with suppress(Exception):  # no worker can read it either
+                    labels = broker.formatter.loads(message).labels
+                yield queue, labels
+
+
+def _redis_client(broker: Any) -> Any:
+    """Return a context manager with a client of a single server, of Sentinel or of a cluster."""
+    if hasattr(broker, "connection_pool"):
+        return Redis(connection_pool=broker.connection_pool)
+    if hasattr(broker, "sentinel"):
+        return broker.sentinel.master_for(broker.master_name)
+    return nullcontext(broker.redis)
+
+
+def _middleware_of(broker: AsyncBroker) -> NodeMiddleware | None:
+    return next((one for one in broker.middlewares if isinstance(one, NodeMiddleware)), None)
+
+
 def _labelled(schedule: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     """Let a method of `AsyncKicker` label what it schedules."""
 
     @functools.wraps(schedule)
-    async def run(
-        kicker: AsyncKicker[Any, Any], source: Any, when: Any, *args: Any, **kw: Any
-    ) -> Any:
-        middlewares = [one for one in kicker.broker.middlewares if isinstance(one, NodeMiddleware)]
-        if not middlewares:
-            return await schedule(kicker, source, when, *args, **kw)
-        own = kicker.labels  # of the next job, too
-        labels = await middlewares[0].schedule(own, when if isinstance(when, datetime) else None)
-        kicker.labels = {**own, **labels}
-        try:
-            return await schedule(kicker, source, when, *args, **kw)
-        except BaseException:
-            await middlewares[0].unschedule(labels)
-            raise
-        finally:
-            kicker.labels = own
+    async def run(kicker: AsyncKicker[Any, Any], /, *args: Any, **kw: Any) -> Any:
+        middleware = _middleware_of(kicker.broker)
+        if middleware is None:
+            return await schedule(kicker, *args, **kw)
+        at = inspect.signature(schedule).bind(kicker, *args, **kw).arguments.get("time")
+        async with middleware.scheduling(kicker.task_name, kicker.labels, at) as labels:
+            labelled = copy(kicker)  # its other jobs must not get these labels
+            labelled.labels = {**kicker.labels, **labels}
+            created = await schedule(labelled, *args, **kw)
+        created.kicker = kicker
+        return created
 
     return run
 
 
+_unschedule, _start_scheduler = CreatedSchedule.unschedule, TaskiqScheduler.startup
+
+
+async def _unschedule_and_forget(self: CreatedSchedule[Any]) -> None:
+    await _unschedule(self)
+    due, middleware = self.task.time, _middleware_of(self.kicker.broker)
+    if middleware and due and _due_in_s(due) > 0:  # otherwise it may have been sent
+        await middleware.unschedule(self.task.labels)
+
+
+async def _start_scheduler_with_sources(self: TaskiqScheduler) -> None:
+    if middleware := _middleware_of(self.broker):
+        middleware.sources = self.sources
+    await _start_scheduler(self)
+
+
+CreatedSchedule.unschedule = _unschedule_and_forget  # type: ignore[method-assign]
+TaskiqScheduler.startup = _start_scheduler_with_sources  # type: ignore[method-assign]
 for _name in ("schedule_by_time", "schedule_by_cron", "schedule_by_interval"):
     if hasattr(AsyncKicker, _name):
         setattr(AsyncKicker, _name, _labelled(getattr(AsyncKicker, _name)))

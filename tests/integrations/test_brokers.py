@@ -9,16 +9,18 @@ import pytest_asyncio
 from arq import Retry, Worker, create_pool, func
 from arq.connections import RedisSettings
 from arq.worker import get_kwargs
-from faststream.redis import ListSub, RedisBroker
+from faststream.redis import ListSub, RedisBroker, StreamSub
+from redis.asyncio import Redis
 from taskiq.api import run_receiver_task
-from taskiq_redis import RedisStreamBroker
+from taskiq_redis import ListQueueBroker, RedisStreamBroker
 
 import peerupgrade
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.integrations.arq import NodeJobs
 from peerupgrade.integrations.backlog import VERSION, Backlog
-from peerupgrade.integrations.faststream import node_middleware
+from peerupgrade.integrations.faststream import node_middleware, watch_queues
+from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.taskiq import NodeMiddleware
 from tests.support.guide import load
 from tests.support.values import replace
@@ -72,6 +74,114 @@ async def test_taskiq(store, tmp_path):
             await worker
         await broker.shutdown()
     assert node.operating is None
+
+
+async def until_late_jobs_hold_the_upgrade(node, backlog, queue):
+    while await jobs(backlog):
+        await asyncio.sleep(0.05)
+    node.installed_changed("2.0")
+    why = ""
+    while f"0 of 1 done; older jobs still wait in {queue}:" not in why:
+        await asyncio.sleep(0.05)
+        report = await node.operations.report()
+        assert str(report.snapshot.record.data) == "1.0"
+        why = " ".join(one.evidence for one in report.blockers)
+
+
+@pytest.mark.parametrize("where", ["list", "list of its task", "stream", "killed worker"])
+async def test_a_late_taskiq_job_counts_while_its_queue_has_it(store, tmp_path, where):
+    node, backlog = make_node(store, tmp_path)
+    backlog._ttl_s = 0.1
+    broker = (ListQueueBroker if "list" in where else RedisStreamBroker)(store)
+    broker.add_middlewares(NodeMiddleware(node, backlog))
+    queue = "slow" if where == "list of its task" else "taskiq"
+    work = broker.register_task(lambda: None, "work", queue_name=queue)
+    async with node, Redis.from_url(store) as redis:
+        await broker.startup()
+        await work.kiq()
+        if where == "killed worker":
+            await redis.xreadgroup("taskiq", "killed", {queue: ">"})
+        await (redis.lpush(queue, "no job") if "list" in where else redis.xadd(queue, {"no": 1}))
+        await until_late_jobs_hold_the_upgrade(node, backlog, queue)
+        await work.kiq()  # a job of 2.0 holds nothing back
+        if "list" in where:
+            await redis.rpop(queue)
+        else:
+            await redis.xreadgroup("taskiq", "next", {queue: ">"})
+            await redis.xack(queue, "taskiq", (await redis.xrange(queue))[0][0])
+        await node.wait_migrated("2.0", timeout_s=120)
+        await broker.shutdown()
+
+
+@pytest.mark.parametrize(
+    "queue",
+    [{"list": "orders"}, {"stream": StreamSub("orders", group="g", consumer="c")}],
+    ids=["list", "stream"],
+)
+async def test_a_late_faststream_message_counts_while_its_queue_has_it(store, tmp_path, queue):
+    node, backlog = make_node(store, tmp_path)
+    backlog._ttl_s = 0.1
+    broker, done = RedisBroker(store, middlewares=[node_middleware(node, backlog)]), []
+    watch_queues(broker, backlog)
+
+    @broker.subscriber("news")
+    @broker.subscriber(**queue)
+    async def receive(number: int) -> None:
+        done.append(number)
+
+    async with node, broker:
+        if "stream" in queue:
+            await (await broker.connect()).xgroup_create("orders", "g", mkstream=True)
+        await broker.publish(1, **dict.fromkeys(queue, "orders"))
+        await until_late_jobs_hold_the_upgrade(node, backlog, "orders")
+        await broker.start()
+        await node.wait_migrated("2.0", timeout_s=120)
+        await until(lambda: done == [1])
+
+
+@pytest.mark.parametrize("grows_left", [True, False])
+async def test_no_message_of_a_long_list_is_missed_while_it_changes(store, grows_left):
+    async with Redis.from_url(store) as redis:
+        push, pop = (redis.lpush, redis.rpop) if grows_left else (redis.rpush, redis.lpop)
+        await push("queue", *range(1200))
+        found = set()
+        async for message in waiting_in_list(redis, "queue", grows_left=grows_left):
+            if not found:
+                await pop("queue", 10)
+                await push("queue", -1)
+            found.add(int(message))
+    assert found == set(range(10, 1200))
+
+
+async def test_entries_of_a_stream_wait_until_they_are_acknowledged_or_deleted(store):
+    async with Redis.from_url(store) as redis:
+
+        async def waiting(group):
+            return sorted([int(one) async for one in waiting_in_stream(redis, "s", b"n", group)])
+
+        assert await waiting("g") == []
+        ids = [await redis.xadd("s", {"n": number}) for number in range(1200)]
+        await redis.xgroup_create("s", "g", "0")
+        await redis.xreadgroup("g", "c", {"s": ">"}, count=600)
+        await redis.xdel("s", ids[0])
+        await redis.xack("s", "g", ids[1])
+        assert await waiting("g") == list(range(2, 1200))
+        assert await waiting("not there yet") == list(range(1, 1200))
+
+
+async def test_a_faststream_request_and_its_reply_leave_no_record(store, tmp_path):
+    node, backlog = make_node(store, tmp_path)
+    broker = RedisBroker(store, middlewares=[node_middleware(node, backlog)])
+
+    @broker.subscriber(list="double")
+    async def double(number: int) -> int:
+        return 2 * number
+
+    async with node, broker:
+        await broker.start()
+        replies = await asyncio.gather(*(broker.request(n, list="double") for n in range(3)))
+        assert [await reply.decode() for reply in replies] == [0, 2, 4]
+        assert await jobs(backlog) == []
 
 
 async def test_faststream(store, tmp_path):

@@ -67,10 +67,7 @@ async def test_old_jobs_end_before_their_format_goes(cluster, program):
 
 
 async def test_a_job_that_could_not_be_sent_is_not_waited_for(cluster, program, monkeypatch):
-    async def fail(_broker, _message):
-        raise ConnectionError
-
-    monkeypatch.setattr(InMemoryBroker, "kick", fail)
+    monkeypatch.setattr(InMemoryBroker, "kick", refuse)
     app = program("taskiq_app")
     async with app.node:
         with pytest.raises(SendTaskError):
@@ -151,14 +148,61 @@ async def test_a_scheduled_job_is_waited_for(cluster, program, retried):
     assert sent == ["1.0"] * len(sent)
 
 
-async def test_a_job_of_a_repeated_schedule_keeps_the_version_of_its_arguments(cluster, program):
+@pytest.mark.parametrize("when", [{"cron": "0 0 1 * *"}, {"interval": 3600}])
+async def test_a_repeated_schedule_is_waited_for_until_it_is_replaced(cluster, program, caplog, when):
+    app, source = program("taskiq_app"), Schedules()
+    app.backlog._ttl_s = 5
+    schedule = getattr(app.send_mail.kicker(), f"schedule_by_{next(iter(when))}")
+    scheduler = TaskiqScheduler(app.broker, [source])
+    async with app.node:
+        await scheduler.startup()
+        first, second = [await schedule(source=source, **when, to=to) for to in ("ann", "bob")]
+        app.node.installed_changed("2.0")
+        await first.unschedule()
+        await cluster.advance(minutes=1)
+        blocker = await drain_blocker(app.node)
+        assert "a schedule of taskiq_app:send_mail from 1.0 keeps sending" in blocker.evidence
+        assert not blocker.in_progress
+        assert caplog.text.count("a step (migration) for 2.0 failed") == 1
+        await schedule(source, **when, to="bob")
+        assert [one.labels[VERSION] for one in source.added] == ["1.0", "2.0"]
+        await source.delete_schedule(second.schedule_id)
+        await app.node.wait_migrated("2.0", timeout_s=120)
+        await scheduler.shutdown()
+
+
+@pytest.mark.parametrize(("days", "left"), [(300, []), (-1, ["1.0"])])
+async def test_a_job_that_is_unscheduled_in_time_is_not_waited_for(cluster, program, days, left):
+    app = program("taskiq_app")
+    async with app.node:
+        at = datetime.now(UTC) + timedelta(days)
+        await (await app.send_mail.schedule_by_time(Schedules(), at, "ann")).unschedule()
+        assert await jobs(app) == left
+
+
+async def test_a_job_that_the_scheduler_could_not_send_still_waits(cluster, program, monkeypatch):
+    monkeypatch.setattr(InMemoryBroker, "kick", refuse)
     app, source = program("taskiq_app"), Schedules()
     async with app.node:
-        await app.send_mail.schedule_by_cron(source, "* * * * *", "ann")
+        await app.send_mail.schedule_by_time(source, datetime.now(UTC), "ann")
+        with pytest.raises(SendTaskError):
+            await TaskiqScheduler(app.broker, [source]).on_ready(source, source.added[0])
+        assert await jobs(app) == ["1.0"]
+
+
+async def test_without_a_time_limit_lost_jobs_count_until_they_are_given_up(cluster, program):
+    app = program("taskiq_app")
+    app.backlog._ttl_s = 0
+    async with app.node:
+        await app.backlog.add("1.0")
         app.node.installed_changed("2.0")
-        await app.node.wait_migrated("2.0")
-        (schedule,) = source.added
-        assert schedule.labels[VERSION] == "1.0"
+        await cluster.advance(minutes=1)
+        await app.backlog.add("2.0")
+        blocker = await drain_blocker(app.node)
+        assert "Backlog.give_up(before='2.0')" in blocker.evidence
+        assert await app.backlog.give_up(before="2.0") == 1
+        await app.node.wait_migrated("2.0", timeout_s=120)
+        assert await jobs(app) == ["2.0"]
 
 
 async def test_a_job_that_cannot_be_scheduled_is_not_waited_for(cluster, program):
@@ -181,9 +225,22 @@ class Schedules(ScheduleSource):
     async def add_schedule(self, schedule):
         self.added.append(schedule)
 
+    async def delete_schedule(self, schedule_id):
+        self.added = [one for one in self.added if one.schedule_id != schedule_id]
+
+
+async def refuse(_broker, _message):
+    raise ConnectionError
+
 
 async def jobs(app):
     return [job.value async for job in app.backlog._jobs.scan()]
+
+
+async def drain_blocker(node):
+    blockers = (await node.operations.report()).blockers
+    (found,) = [one for one in blockers if one.subject == "2.0 drain-jobs"]
+    return found
 
 
 async def record(node):

@@ -140,6 +140,7 @@ class ApplicationRunner:
         self._switching = asyncio.Lock()
         self._stepping = asyncio.Lock()
         self._steps: asyncio.Task[None] | None = None
+        self._steps_failed: StepsFailed | None = None
         self._turn_step: asyncio.Task[tuple[StepOutcome, str]] | None = None
 
     def perform(self, effect: ApplicationEffect) -> None:
@@ -202,8 +203,11 @@ class ApplicationRunner:
                 with span(f"steps {job.phase}", version=str(job.upto), epoch=epoch):
                     await self._application.steps.run(effect, self._store)
             except Exception as error:  # noqa: BLE001 - steps may raise anything
-                _log_failure(f"a step ({job.phase}) for {job.upto}", error)
-                self._feed(StepsFailed(job, epoch, _one_line(error)))
+                failed = StepsFailed(job, epoch, _one_line(error))
+                if failed != self._steps_failed:  # the master tries again every second
+                    _log_failure(f"a step ({job.phase}) for {job.upto}", error)
+                self._steps_failed = failed
+                self._feed(failed)
             else:
                 self._feed(StepsDone(job, epoch))
 
