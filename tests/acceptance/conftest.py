@@ -7,6 +7,7 @@ from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.acceptance.agents import Agents
 from tests.acceptance.cluster import Cluster
+from tests.acceptance.walk import Walk
 from tests.support.fork_server import start
 from tests.support.releases import Release, last_wheel, running, unpack
 
@@ -60,3 +61,10 @@ def agents(store, tmp_path, monkeypatch, capsys, forks):
     made = Agents(store.url, tmp_path, monkeypatch, capsys, forks)
     yield made
     made.end()
+
+
+@pytest_asyncio.fixture
+async def walk(store, tmp_path, agents):
+    walk = Walk(store, tmp_path, agents)
+    yield walk
+    await walk.aclose()

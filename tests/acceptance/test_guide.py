@@ -11,7 +11,7 @@ import pytest
 
 import peerupgrade
 from peerupgrade.adapters.embedded.binary import find_server
-from tests.adapters.test_redis_link import cluster, port_of, sentinel, started
+from tests.adapters.topologies import cluster, port_of, sentinel, started
 from tests.guide.blocks import blocks
 from tests.support.operator_client import operator_client
 from tests.support.servers import on_every_server

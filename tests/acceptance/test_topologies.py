@@ -6,7 +6,7 @@ import pytest
 
 from peerupgrade import Node, Settings
 from tests.acceptance.cluster import Cluster
-from tests.adapters.test_redis_link import (
+from tests.adapters.topologies import (
     PASSWORD,
     cluster_url,
     pair,
@@ -14,9 +14,7 @@ from tests.adapters.test_redis_link import (
     sentinel,
     watched_with_a_replica,
 )
-from tests.adapters.test_redis_link import (
-    cluster as redis_cluster,
-)
+from tests.adapters.topologies import cluster as redis_cluster
 from tests.data.conftest import register_2
 from tests.support.servers import on_every_server
 

@@ -4,8 +4,10 @@ import asyncio
 import itertools
 
 import pytest
+import pytest_asyncio
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from tests.contract.stage import staged
 from tests.support.servers import SERVERS, server_id
 
 _names = (f"contract-{number}" for number in itertools.count())
@@ -37,3 +39,10 @@ def binary(request):
 def name():
     """A cluster that nobody has used."""
     return next(_names)
+
+
+@pytest_asyncio.fixture
+async def stage(place, name):
+    """An empty store whose answers are compared with those of `core.store`."""
+    async with staged(place, name) as stage:
+        yield stage

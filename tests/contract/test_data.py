@@ -8,6 +8,7 @@ import pytest_asyncio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import (
     Attached,
     Audited,
@@ -28,6 +29,7 @@ from peerupgrade.core.messages.replies import (
 from peerupgrade.core.messages.requests import (
     Attach,
     Audit,
+    Claim,
     Conversion,
     Convert,
     Delete,
@@ -48,8 +50,9 @@ from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import Downgrade, Probation
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.store import converting
-from tests.contract import test_store as base
-from tests.contract.test_store import HOUR_MS, MemorySide, admit, commit, formed, told
+from tests.contract import stage as base
+from tests.contract import test_store_sequences as sequences
+from tests.contract.stage import HOUR_MS, MemorySide, admit, commit, formed, told
 from tests.support.values import replace
 
 V1, V2, V3 = base.V1, base.V2, base.V3
@@ -80,7 +83,7 @@ class Stage(base.Stage):
             assert await self.scanned(name) == {
                 key: _no_time(one)
                 for key, one in collection.records.items()
-                if not 0 < one.expires_at_ms <= base._now_ms()
+                if not 0 < one.expires_at_ms <= base.clock_ms()
             }
         return expected
 
@@ -505,9 +508,9 @@ class TestAudit:
         while not (await stage.side.store.call(self.audit(stage))).ended:
             calls += 1
             if calls == 3:
-                await stage.ask_lock(base.ReleaseLock("m1"))
-                await stage.ask_lock(base.AcquireLock("m2", HOUR_MS))
-                await stage.call(base.Claim("a", "m2", 0))
+                await stage.ask_lock(ReleaseLock("m1"))
+                await stage.ask_lock(AcquireLock("m2", HOUR_MS))
+                await stage.call(Claim("a", "m2", 0))
         assert 4 < calls < 8
 
     @pytest.mark.asyncio
@@ -535,7 +538,7 @@ FORMATS = st.sampled_from(["1.0", "2.0"])
 EXPECTED = st.sampled_from([None] * 4 + [0, 1, 2, 3])
 
 
-class Sequence(base.Sequence):
+class Sequence(sequences.Sequence):
     """The requests of the store, with those about shared data among them."""
 
     ACTIONS = (
@@ -551,7 +554,7 @@ class Sequence(base.Sequence):
         self.share = None
 
     def origin(self):
-        return origin(self.stage, self.draw(base.IDS), raised=self.draw(base.HITS))
+        return origin(self.stage, self.draw(sequences.IDS), raised=self.draw(sequences.HITS))
 
     def change(self):
         key, expect = self.draw(KEYS), self.draw(EXPECTED)

@@ -6,8 +6,8 @@ import pytest_asyncio
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Unverified
 from peerupgrade.core.messages.requests import Claim, SaveStep, SetHold
-from tests.contract import test_store as base
-from tests.contract.test_store import HOUR_MS, V1, V2, V3, V11, admit, commit, formed, told
+from tests.contract import stage as base
+from tests.contract.stage import HOUR_MS, V1, V2, V3, V11, admit, commit, formed, told
 
 pytestmark = pytest.mark.asyncio
 

@@ -15,8 +15,8 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.runtime.following import Following
 from tests.core.builders import V, member, record, snapshot
+from tests.core.members import formed, operating
 from tests.core.test_master import began, requested
-from tests.core.test_membership import formed, operating
 from tests.support.values import replace
 
 

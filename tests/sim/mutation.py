@@ -21,7 +21,7 @@ from tests.sim.mutants import MUTANTS, mutated
 ROOT = Path(__file__).parents[2]
 _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
-_SCENARIOS = ("scenarios", "rollouts", "probation", "downgrades", "servers")
+_SCENARIOS = ("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers")
 _NOT_NEEDED = ("cacheprovider", "schemathesis", "anyio", "valkey")
 
 

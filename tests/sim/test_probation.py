@@ -16,8 +16,8 @@ from peerupgrade.core.rollout.commands import (
     ResumeRollout,
 )
 from peerupgrade.sim.explorer.stage import StageEvent
+from tests.sim.rollouts import PROBING, Rollouts, comes, ill
 from tests.sim.scene import commits
-from tests.sim.test_rollouts import PROBING, Rollouts, comes, ill
 
 WITHDRAWALS = {
     "pause": PauseRollout("ann", "errors"),

@@ -5,7 +5,6 @@ The invariants judge every event, so a scenario can fail without an assertion of
 
 import pytest
 
-from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.inputs import Resign, SetAway, StepOutcome, Stop
 from peerupgrade.core.messages.replies import Done, Fenced
 from peerupgrade.core.messages.requests import (
@@ -18,9 +17,9 @@ from peerupgrade.core.messages.requests import (
     SlotOutcome,
     TakeSlot,
 )
-from peerupgrade.core.model.member import HealthState, MembershipState
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
+from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
@@ -30,64 +29,13 @@ from peerupgrade.core.rollout.commands import (
     RetryNode,
     SkipNode,
     StartRollout,
-    apply_command,
 )
-from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
 from peerupgrade.sim.explorer.stage import StageEvent
+from tests.sim.rollouts import Rollouts, started
 from tests.sim.scene import Scene, asks, commits
 
 RUN = (TurnStep.DRAIN, TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY, TurnStep.UNDRAIN)
-
-
-NOTHING = commits("nothing")
-
-
-class Rollouts(Scene):
-    """A cluster with a rollout to 2.0: "b" goes first, the master "a" last."""
-
-    def __init__(self, names="abc", strategy=Strategy(), **config):  # noqa: B008 - it is frozen
-        super().__init__(names, **config)
-        self.steer(StartRollout(V("2.0"), "ann", "new", strategy))
-
-    def steer(self, asked):
-        store = self.stage.store
-        request = apply_command(
-            snapshot(store.state, self.stage.store_now_ms, store.identity), asked
-        )
-        assert isinstance(self.operate(request), Done)
-
-    def come_to(self, name, step, without=NOTHING):
-        """Run until a step begins on a node, but do not end it."""
-        for _ in range(200):
-            self.run(0.1, without=without, but=[("stepped", name)])
-            order = self.stage.hosts[name].ordered
-            if order is not None and order.progress.step is step:
-                return order
-            if order is not None:
-                self.happen(StageEvent("stepped", name))
-        raise AssertionError(f"{name} does not come to {step}")
-
-    def turn_progress(self, name):
-        """Return a node's turn progress from the store."""
-        return self.members[name].turn_progress
-
-    @property
-    def rollout(self):
-        return self.record.rollout
-
-    @property
-    def slots(self):
-        return self.stage.store.state.slots
-
-    def ended(self, names="abc", version="2.0"):
-        self.run(40.0)
-        assert self.rollout is None, self.awaited()
-        assert self.slots == {}
-        assert {name: str(self.members[name].installed) for name in names} == dict.fromkeys(
-            names, version
-        )
-        return True
 
 
 # --- the whole way --------------------------------------------------------------------------------
@@ -317,7 +265,7 @@ def test_members_report_a_turn_that_the_store_has_lost():
     assert scene.ended()
 
 
-# --- what people do -------------------------------------------------------------------------------
+# --- operator commands ----------------------------------------------------------------------------
 
 
 def failed(step=TurnStep.VERIFY, name="b"):
@@ -490,269 +438,6 @@ def test_a_rollout_continues_when_the_master_hands_over():
     assert scene.ended()
 
 
-# --- health ---------------------------------------------------------------------------------------
-
-PROBING = Probing(interval_s=0.5, failures=2, wait_s=5.0)
-
-
-def probed(names="abc", **strategy):
-    return Rollouts(names, Strategy(**strategy), probing=PROBING)
-
-
-def ill(scene, name, why="503"):
-    scene.stage._own(name).unhealthy = why
-
-
-def test_a_rollout_with_probes_ends_and_leaves_the_store_idle():
-    scene = probed()
-    assert scene.ended()
-    scene.stage.take_journal()
-    scene.stage.live(10.0)
-    assert [served.request for served in scene.stage.take_journal().served] == []
-
-
-def test_an_unhealthy_member_is_upgraded_once_it_is_healthy():
-    scene = Scene(probing=PROBING)
-    ill(scene, "b")
-    scene.run(3.0)
-    scene = started(scene)
-    scene.run(5.0)
-    assert (scene.rollout.turns, scene.rollout.pause) == ((), None)
-    assert ("unhealthy_before", "b") in scene.awaited()
-    ill(scene, "b", "")
-    assert scene.ended()
-
-
-def test_a_turn_ends_once_the_program_is_healthy():
-    scene = probed()
-    scene.come_to("b", TurnStep.VERIFY)
-    ill(scene, "b")
-    scene.run(3.0)
-    assert (scene.turn_progress("b").step, scene.operates("b")) == (TurnStep.RETURN, "1.0")
-    assert list(scene.slots) == ["b"]
-    assert ("unhealthy_after", "b") in scene.awaited()
-    scene.run(5.0)
-    assert (scene.turn_progress("b").step, scene.turn_progress("b").state) == (
-        TurnStep.RETURN,
-        TurnState.FAILED,
-    )
-    assert ("step_failed", "b") in scene.awaited()
-    ill(scene, "b", "")
-    scene.steer(RetryNode("b", "ann"))
-    assert scene.ended()
-
-
-def worse(on_unhealthy, **strategy):
-    """b has 2.0, and becomes unhealthy while c waits for the soak time."""
-    scene = probed(on_unhealthy=on_unhealthy, soak_ms=4000, **strategy)
-    comes(scene, lambda: scene.rollout.turn_ended_at_ms)
-    ill(scene, "b")
-    is_ill = lambda: scene.members["b"].health.state is HealthState.UNHEALTHY  # noqa: E731
-    comes(scene, is_ill, but=["stepped"])
-    return scene
-
-
-def comes(scene, reached, but=(), without=NOTHING):
-    for _ in range(200):
-        scene.run(0.1, without=without, but=but)
-        if reached():
-            return
-    raise AssertionError("it does not come")
-
-
-def test_a_member_that_became_unhealthy_pauses_the_rollout():
-    scene = worse(OnUnhealthy.PAUSE)
-    scene.run(10.0)
-    assert (scene.rollout.pause.by, scene.rollout.turns) == ("b", ())
-    assert ("unhealthy_after", "b") in scene.awaited()
-    ill(scene, "b", "")
-    scene.run(2.0)
-    scene.steer(ResumeRollout("ann"))
-    assert scene.ended()
-
-
-def test_a_member_that_became_unhealthy_rolls_back_alone():
-    scene = worse(OnUnhealthy.NODE, failures=1)
-    scene.come_to("b", TurnStep.VERIFY)
-    ill(scene, "b", "")
-    scene.run(40.0)
-    assert scene.rollout is None, scene.awaited()
-    versions = {name: str(one.installed) for name, one in scene.members.items()}
-    assert versions == {"a": "2.0", "b": "1.0", "c": "2.0"}
-    assert scene.record.rollout_end.skipped == ("b",)
-    assert all(scene.operates(name) == "1.0" for name in "abc")
-
-
-@pytest.mark.parametrize("how", [OnUnhealthy.NODE, OnUnhealthy.ALL])
-def test_a_release_that_never_becomes_healthy_rolls_back(how):
-    scene = probed(on_unhealthy=how)
-    scene.come_to("b", TurnStep.VERIFY)
-    ill(scene, "b")
-    scene.happen(StageEvent("stepped", "b"))
-    comes(
-        scene, lambda: scene.rollout.rolling_back or scene.rollout.rollback, but=[("stepped", "b")]
-    )
-    scene.come_to("b", TurnStep.VERIFY)
-    ill(scene, "b", "")
-    scene.run(20.0)
-    assert {str(one.installed) for one in scene.members.values()} == {"1.0"}
-    assert (scene.acting, scene.slots) == ("1.0", {})
-    pause = scene.rollout.pause.by if scene.rollout is not None else None
-    assert pause == ("failures" if how is OnUnhealthy.NODE else None)
-
-
-def test_one_unhealthy_member_rolls_back_all():
-    scene = worse(OnUnhealthy.ALL)
-    scene.come_to("b", TurnStep.VERIFY)
-    ill(scene, "b", "")
-    scene.run(20.0)
-    assert {str(one.installed) for one in scene.members.values()} == {"1.0"}
-    end = scene.record.rollout_end
-    assert (end.rollback, end.cause) == (1, "b was upgraded to 2.0, and is unhealthy: 503")
-    assert (scene.acting, scene.rollout, scene.slots) == ("1.0", None, {})
-
-
-# --- out of its turn, and drained -----------------------------------------------------------------
-
-
-def left_ill(scene):
-    """b has 2.0, is unhealthy and skipped; all others get 2.0."""
-    scene.come_to("b", TurnStep.VERIFY)
-    ill(scene, "b")
-    comes(scene, lambda: scene.turn_progress("b").state is TurnState.FAILED)
-    scene.steer(SkipNode("b", "ann"))
-    scene.run(40.0)
-    return scene
-
-
-def test_a_skipped_member_is_undrained_once_healthy_even_after_the_rollout():
-    scene = left_ill(probed())
-    assert (scene.rollout, scene.slots) == (None, {})
-    assert (scene.turn_progress("b").step, scene.turn_progress("b").state) == (
-        TurnStep.RETURN,
-        TurnState.DRAINED,
-    )
-    assert ("drained", "b") in scene.awaited()
-    ill(scene, "b", "")
-    order = scene.come_to("b", TurnStep.UNDRAIN)
-    assert not order.check_only
-    scene.run(1.0)
-    assert scene.turn_progress("b").state is TurnState.ENDED
-    assert scene.awaited() == []
-
-
-def test_a_skipped_member_stays_drained_after_a_restart():
-    scene = left_ill(probed())
-    scene.stage.kill("b")
-    scene.start("b")
-    scene.run(5.0)
-    assert ("drained", "b") in scene.awaited()
-    scene.stage.kill("b")
-    ill(scene, "b", "")
-    scene.start("b")
-    scene.run(5.0)
-    assert scene.turn_progress("b").state is TurnState.ENDED
-
-
-@pytest.mark.parametrize("again", [False, True])
-def test_a_failed_undrain_spends_the_budget_until_it_succeeds(
-    again,
-):
-    scene = Rollouts(strategy=Strategy(failures=1))
-    scene.come_to("b", TurnStep.UNDRAIN)
-    scene.stage._own("b").step_ends = StepOutcome.FAILED
-    scene.run(10.0)
-    assert scene.rollout.failed == ("b",)
-    assert (scene.turn_progress("b").step, scene.turn_progress("b").state) == (
-        TurnStep.UNDRAIN,
-        TurnState.DRAINED,
-    )
-    assert (scene.rollout.turns, scene.slots) == ((), {})  # c would be down, too
-    assert ("drained", "b") in scene.awaited()
-    scene.stage._own("b").step_ends = StepOutcome.DONE
-    scene.run(2.0)
-    assert scene.turn_progress("b").state is TurnState.DRAINED  # its pause has grown
-    if again:
-        scene.stage.kill("b")
-        scene.start("b")
-        scene.run(2.0)
-        assert scene.turn_progress("b").state is TurnState.ENDED
-    assert scene.ended()
-
-
-# --- it bakes -------------------------------------------------------------------------------------
-
-
-def baking(bake_ms=6000, **strategy):
-    """All members have the version, and the bake time runs."""
-    scene = probed(bake_ms=bake_ms, **strategy)
-    comes(scene, lambda: {str(one.installed) for one in scene.members.values()} == {"2.0"})
-    scene.run(2.0)
-    assert ("baking", "") in scene.awaited()
-    assert (scene.acting, scene.rollout.turns) == ("1.0", ())
-    return scene
-
-
-def test_the_acting_version_rises_after_the_bake_time():
-    scene = baking()
-    scene.run(3.0)
-    assert scene.acting == "1.0"
-    scene.run(4.0)
-    assert (scene.acting, scene.rollout) == ("2.0", None)
-
-
-def test_an_operator_ends_the_bake_time():
-    scene = baking(bake_ms=3_600_000)
-    scene.steer(ChangeRollout({"bake_ms": 0}, "ann"))
-    assert scene.ended()
-    assert scene.acting == "2.0"
-
-
-def test_a_version_that_fails_during_the_bake_time_rolls_back():
-    scene = baking(on_unhealthy=OnUnhealthy.ALL)
-    ill(scene, "c")
-    comes(scene, lambda: scene.rollout.rollback, but=["stepped"])
-    ill(scene, "c", "")
-    scene.run(60.0)
-    assert {str(one.installed) for one in scene.members.values()} == {"1.0"}
-    assert (scene.acting, scene.rollout) == ("1.0", None)
-    assert scene.record.rollout_end.rollback
-
-
-def test_a_pause_restarts_the_bake_time():
-    scene = baking(on_unhealthy=OnUnhealthy.PAUSE)
-    ill(scene, "c")
-    comes(scene, lambda: scene.rollout.pause is not None)
-    ill(scene, "c", "")
-    scene.run(20.0)
-    assert (scene.acting, scene.rollout.pause.by) == ("1.0", "c")
-    scene.steer(ResumeRollout("ann"))
-    scene.run(5.0)
-    assert scene.acting == "1.0"
-    assert ("baking", "") in scene.awaited()
-    scene.run(3.0)
-    assert scene.acting == "2.0"
-
-
-def test_a_new_bake_time_withdraws_the_admission_floor():
-    scene = Rollouts()
-    scene.come_to("a", TurnStep.UNDRAIN, without=commits("raised"))
-    assert str(scene.record.floor) == "2.0"
-    scene.steer(ChangeRollout({"bake_ms": 5000}, "ann"))
-    scene.run(3.0)
-    assert (scene.acting, str(scene.record.floor)) == ("1.0", "1.0")
-    scene.run(10.0)
-    assert scene.acting == "2.0"
-
-
-def started(scene, without=lambda host, asked: False, but=()):
-    """The same cluster, with a rollout to 2.0."""
-    scene.__class__ = Rollouts
-    scene.steer(StartRollout(V("2.0"), "ann"))
-    scene.run(0.5, without=without, but=but)
-    return scene
-
-
 # --- a member with software older than the acting version -----------------------------------------
 
 
@@ -828,7 +513,7 @@ def test_a_turn_fails_when_older_software_replaces_its_version():
     assert scene.ended()
 
 
-# --- each later word of an operator ---------------------------------------------------------------
+# --- commands after other commands ----------------------------------------------------------------
 
 
 def test_a_rollback_can_follow_an_abort():
