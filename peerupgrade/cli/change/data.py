@@ -9,6 +9,7 @@ from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import NO_REASON, By, NotedReason, Reason, author
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
 from peerupgrade.cli.terminal.show import plain, print_message, print_pairs, print_response
 from peerupgrade.cli.terminal.words import progress_text, repartition_text
@@ -120,10 +121,7 @@ async def repartition(
     /,
     *,
     reason: NotedReason = "",
-    wait: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="Wait until all records are moved."),
-    ] = False,
+    wait: Annotated[bool, flag("Wait until all records are moved.")] = False,
     by: By = None,
     target: Target = DEFAULT,
 ) -> None:

@@ -10,6 +10,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, Reason, author
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
 from peerupgrade.cli.terminal.show import plain, print_item, print_message, print_response
 from peerupgrade.core.raising.acting import DecisionKind
@@ -64,10 +65,7 @@ async def start(
     /,
     *,
     reason: Reason = "",
-    wait: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="Wait until every node operates at it."),
-    ] = False,
+    wait: Annotated[bool, flag("Wait until every node operates at it.")] = False,
     by: By = None,
     target: Target = DEFAULT,
 ) -> int:

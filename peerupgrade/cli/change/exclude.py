@@ -8,6 +8,7 @@ from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, author
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect
 from peerupgrade.cli.terminal.show import print_message, print_response
 
@@ -19,10 +20,7 @@ async def exclude(
     *,
     reason: Annotated[str, Parameter(help="Reason, shown to every operator.")],
     by: By = None,
-    confirm_stopped: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="Confirm that its process no longer runs."),
-    ] = False,
+    confirm_stopped: Annotated[bool, flag("Confirm that its process no longer runs.")] = False,
     target: Target = DEFAULT,
 ) -> None:
     """Remove a member that will not return, so that the upgrade can finish.

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import Output
 from peerupgrade.cli.outputs import ChangedKeys, KeyList, KnownKey
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
@@ -78,14 +79,7 @@ def list_(*, place: KeyringOptions) -> None:
 @command("keyring add", prints="cli.outputs:ChangedKeys")
 def add(
     *,
-    new: Annotated[
-        bool,
-        Parameter(
-            negative="",
-            show_default=False,
-            help="Create a key instead of reading one.",
-        ),
-    ] = False,
+    new: Annotated[bool, flag("Create a key instead of reading one.")] = False,
     place: KeyringOptions,
 ) -> None:
     """Add a key, read from standard input, and print its id.

@@ -13,6 +13,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
 from peerupgrade.api.structs.status import Output, OutputLine
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll
 from peerupgrade.cli.terminal.show import Outage, plain, print_message, print_response
 from peerupgrade.errors import NotFoundError, UnavailableError
@@ -31,12 +32,7 @@ async def logs(
             name=("--lines", "-n"), help="Lines to show.", validator=Number(gte=1, lte=_PAGE)
         ),
     ] = 50,
-    follow: Annotated[
-        bool,
-        Parameter(
-            name=("--follow", "-f"), negative="", show_default=False, help="Print new lines, too."
-        ),
-    ] = False,
+    follow: Annotated[bool, flag("Print new lines, too.", name=("--follow", "-f"))] = False,
     target: Target = DEFAULT,
 ) -> None:
     """Show what the program of a node and the steps of its upgrades have printed.

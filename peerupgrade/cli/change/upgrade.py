@@ -15,6 +15,7 @@ from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import NO_REASON, By, NotedReason, Reason, author
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.strategy import (
     AS_IT_IS,
     UNCHANGED,
@@ -57,22 +58,8 @@ from peerupgrade.errors import (
     UnavailableError,
 )
 
-Wait = Annotated[
-    bool,
-    Parameter(
-        negative="",
-        show_default=False,
-        help="Wait for completion. Ctrl-C stops waiting, not the rollout.",
-    ),
-]
-_Now = Annotated[
-    bool,
-    Parameter(
-        negative="",
-        show_default=False,
-        help="End the running step immediately instead of waiting for it.",
-    ),
-]
+Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
+_Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
 
 
 @Parameter(name="*")
@@ -146,12 +133,7 @@ class StartScope(RolloutScope):
     """Options of a rollout that starts."""
 
     prepare_only: Annotated[
-        bool,
-        Parameter(
-            negative="",
-            show_default=False,
-            help="End once every node has the version ready. None is taken down.",
-        ),
+        bool, flag("End once every node has the version ready. None is taken down.")
     ] = False
 
 
@@ -369,12 +351,7 @@ async def skip_(
 async def abort(
     *,
     rollback: Annotated[
-        bool,
-        Parameter(
-            negative="",
-            show_default=False,
-            help="Reinstall the previous version on every upgraded node.",
-        ),
+        bool, flag("Reinstall the previous version on every upgraded node.")
     ] = False,
     now: _Now = False,
     reason: NotedReason = "",

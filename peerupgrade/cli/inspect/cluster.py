@@ -16,6 +16,7 @@ from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
 from peerupgrade.cli.terminal.pictures import save_picture
 from peerupgrade.cli.terminal.rollout import goal_text, short_progress
@@ -44,10 +45,7 @@ from peerupgrade.errors import ExitCode
 @command("status", responds="cluster")
 async def status(
     *,
-    watch: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="Keep it on the screen, as `top` does."),
-    ] = False,
+    watch: Annotated[bool, flag("Keep it on the screen, as `top` does.")] = False,
     target: Target = DEFAULT,
 ) -> int:
     """Show the cluster on one screen.

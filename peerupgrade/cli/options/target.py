@@ -11,6 +11,7 @@ from cyclopts import Group, Parameter
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find
+from peerupgrade.cli.options.common import flag
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
 from peerupgrade.texts import variable
@@ -64,10 +65,7 @@ class Target(AskedNode):
     """Options of all commands that print what a node responds."""
 
     output: Output = "table"
-    json: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, group=_OUTPUT, help="Same as --output json."),
-    ] = False
+    json: Annotated[bool, flag("Same as --output json.", group=_OUTPUT)] = False
 
     @property
     def as_json(self) -> bool:

@@ -8,13 +8,9 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.output import AsJson
+from peerupgrade.cli.options.common import AsJson, flag
 
 _COUNT = Number(gte=2, lte=50)
-
-
-def _switch(text: str) -> Parameter:
-    return Parameter(negative="", show_default=False, help=text)
 
 
 @command("demo", prints="demo.result:DemoReport")
@@ -22,9 +18,9 @@ def demo(
     *,
     nodes: Annotated[int, Parameter(validator=_COUNT, help="Number of nodes.")] = 5,
     json: AsJson = False,
-    kill_master: Annotated[bool, _switch("Kill the master halfway.")] = False,
-    keep: Annotated[bool, _switch("Keep the cluster running until interrupted.")] = False,
-    manual: Annotated[bool, _switch("Replace the software from outside, node by node.")] = False,
+    kill_master: Annotated[bool, flag("Kill the master halfway.")] = False,
+    keep: Annotated[bool, flag("Keep the cluster running until interrupted.")] = False,
+    manual: Annotated[bool, flag("Replace the software from outside, node by node.")] = False,
 ) -> int:
     """Upgrade a small cluster on this machine, node by node, and show each step.
 

@@ -10,6 +10,7 @@ from cyclopts import Parameter
 
 from peerupgrade.agent.configuration import DECLARED, warnings
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.declarations import Declaration
@@ -42,10 +43,7 @@ def node(
             show_default="PEERUPGRADE_CONFIG, else ./peerupgrade.toml if it exists",
         ),
     ] = None,
-    check: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="Only check the settings, and exit."),
-    ] = False,
+    check: Annotated[bool, flag("Only check the settings, and exit.")] = False,
     options: Annotated[Options, Parameter(name="*")] = _NOT_GIVEN,  # type: ignore[valid-type]
 ) -> int:
     """Run a node beside a program written in any language.

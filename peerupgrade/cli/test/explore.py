@@ -11,8 +11,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.output import AsJson
-from peerupgrade.cli.options.processes import Processes
+from peerupgrade.cli.options.common import AsJson, Processes
 from peerupgrade.cli.outputs import Exploration
 from peerupgrade.cli.terminal.interruption import interruptions
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value

@@ -10,7 +10,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.output import AsJson
+from peerupgrade.cli.options.common import AsJson
 from peerupgrade.cli.terminal.interruption import run_until_signal
 from peerupgrade.cli.terminal.pictures import check_picture, write_picture
 from peerupgrade.cli.terminal.show import print_table, print_value
