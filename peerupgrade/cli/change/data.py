@@ -11,7 +11,13 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import NO_REASON, By, NotedReason, Reason, author
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import plain, print_message, print_pairs, print_response
+from peerupgrade.cli.terminal.show import (
+    plain,
+    print_message,
+    print_outcome,
+    print_pairs,
+    print_response,
+)
 from peerupgrade.cli.terminal.words import progress_text, repartition_text
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 
@@ -53,10 +59,7 @@ async def pause(
     """
     client = connect(target)
     await client.pause_data(by=author(by), reason=reason)
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message("data conversion is paused")
+    print_outcome(target, client, "data conversion is paused")
 
 
 @command("data resume", responds="resume_data")
@@ -68,10 +71,7 @@ async def resume(*, by: By = None, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     await client.resume_data(by=author(by))
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message("data conversion is resumed")
+    print_outcome(target, client, "data conversion is resumed")
 
 
 @command("data retry", responds="resolve_parked")
@@ -143,12 +143,11 @@ async def repartition(
             shown = text
         await next_poll()
         record = await client.cluster()
-    if target.as_json:
-        print_response(client)
-    elif wait:
-        print_message(f"the shared data has {partitions} partitions")
+    if wait:
+        message = f"the shared data has {partitions} partitions"
     else:
-        print_message("the records are being moved; peerupgrade data show shows the progress")
+        message = "the records are being moved; peerupgrade data show shows the progress"
+    print_outcome(target, client, message)
 
 
 _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete": "are deleted"}
@@ -157,13 +156,10 @@ _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete"
 async def _resolve(
     collection: str,
     key: str,
-    verdict: Literal["retry", "skip", "delete"],
+    action: Literal["retry", "skip", "delete"],
     by: str,
     target: Target,
 ) -> None:
     client = connect(target)
-    resolved = await client.resolve_parked(collection=collection, key=key, action=verdict, by=by)
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message(f"{plain(resolved.count)} parked records {_RESOLVED[verdict]}")
+    resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
+    print_outcome(target, client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")

@@ -10,7 +10,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, author
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect
-from peerupgrade.cli.terminal.show import print_message, print_response
+from peerupgrade.cli.terminal.show import print_outcome
 
 
 @command("exclude", responds="exclude")
@@ -34,7 +34,6 @@ async def exclude(
     """
     client = connect(target)
     await client.exclude(name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped)
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message(f"{name} is excluded; if it is started again, it joins as a new member")
+    print_outcome(
+        target, client, f"{name} is excluded; if it is started again, it joins as a new member"
+    )

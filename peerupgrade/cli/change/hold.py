@@ -11,7 +11,11 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, NotedReason, Reason, author
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import moment, plain, print_message, print_response
+from peerupgrade.cli.terminal.show import (
+    moment,
+    plain,
+    print_outcome,
+)
 
 
 @command("hold", responds="hold")
@@ -40,12 +44,11 @@ async def hold(
     client = connect(target)
     for_s = None if for_ is None else for_.total_seconds()
     cluster = await client.hold(by=author(by), reason=reason, for_s=for_s)
-    if target.as_json:
-        print_response(client)
-    else:
-        until = cluster.hold.until if cluster.hold is not None else None
-        end = moment(until) if until else "it is released"
-        print_message(f"the acting version is held at {plain(cluster.acting)} until {end}")
+    until = cluster.hold.until if cluster.hold is not None else None
+    end = moment(until) if until else "it is released"
+    print_outcome(
+        target, client, f"the acting version is held at {plain(cluster.acting)} until {end}"
+    )
 
 
 @command("release", responds="release")
@@ -62,7 +65,4 @@ async def release(
     """
     client = connect(target)
     await client.release(by=author(by), reason=reason)
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message("the hold is released")
+    print_outcome(target, client, "the hold is released")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_message, print_response
+from peerupgrade.cli.terminal.show import plain, print_outcome, print_response
 
 
 @command("master show", responds="cluster")
@@ -37,7 +37,4 @@ async def resign(*, target: Target = DEFAULT) -> None:
     if not target.server and not target.node:
         client = connect(replace(target, node=(await client.cluster()).master))
     await client.resign()
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message("the master resigned; another node takes over")
+    print_outcome(target, client, "the master resigned; another node takes over")

@@ -38,6 +38,7 @@ from peerupgrade.cli.terminal.show import (
     moment,
     plain,
     print_message,
+    print_outcome,
     print_pairs,
     print_response,
     print_staleness,
@@ -383,10 +384,7 @@ async def finish(
     if wait:
         print_message(message)
         return await _follow(target, client, upgrade)
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message(message)
+    print_outcome(target, client, message)
     return ExitCode.OK
 
 
