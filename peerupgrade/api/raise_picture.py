@@ -1,4 +1,4 @@
-"""Draws a raise: how many members had come to each of its steps, over time."""
+"""Draws a raise: how many members had come to each of its phases, over time."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ def _curve(area: _Area, kind: str, times_ms: Sequence[float]) -> Iterator[str]:
     """Draw how many had done something at each moment."""
     if not times_ms:
         return
-    steps = [f"M{area.x(times_ms[0]):.1f},{area.bottom}"]
+    segments = [f"M{area.x(times_ms[0]):.1f},{area.bottom}"]
     for number, at_ms in enumerate(times_ms, 1):
-        steps.append(f"H{area.x(at_ms):.1f} V{area.y(number / len(times_ms)):.1f}")
-    yield f'<path class="{kind}" d="{" ".join(steps)} H{area.right}"/>'
+        segments.append(f"H{area.x(at_ms):.1f} V{area.y(number / len(times_ms)):.1f}")
+    yield f'<path class="{kind}" d="{" ".join(segments)} H{area.right}"/>'

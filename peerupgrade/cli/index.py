@@ -13,7 +13,7 @@ from peerupgrade.cli.declare import DECLARED, Declared
 # The packages with commands. The most used modules come first, and the others by name.
 _GROUPS: Mapping[str, tuple[str, ...]] = {
     "run": ("node", "init", "demo"),
-    "inspect": ("cluster", "ui", "watch", "members", "topology"),
+    "inspect": ("status", "ui", "watch", "members", "topology"),
     "change": (
         *("upgrade_plan", "upgrade", "upgrade_timeline", "logs", "rollback", "fleet"),
         *("hold", "freeze", "exclude", "slot"),

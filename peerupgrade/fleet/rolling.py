@@ -43,7 +43,7 @@ async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
     """
     before: FleetCluster | None = None
     for cluster in fleet.clusters:
-        if before is not None and await _lacks(cluster, order.version):
+        if before is not None and await _needs_version(cluster, order.version):
             await _soak(before, fleet.soak_s, report)
         rollout_id = await _begin(cluster, order)
         if rollout_id:
@@ -53,7 +53,7 @@ async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
         before = cluster
 
 
-async def _lacks(cluster: FleetCluster, version: str) -> bool:
+async def _needs_version(cluster: FleetCluster, version: str) -> bool:
     """Ask whether nodes need the version. Only their cluster knows that v2.0 is its 2.0."""
     plan = await cluster.ask(lambda client: client.plan_upgrade(version=version, sample=1))
     return bool(plan.order)
@@ -87,10 +87,10 @@ async def _begin(cluster: FleetCluster, order: Order) -> str:
 async def _until_complete(cluster: FleetCluster, rollout_id: str, report: Report) -> None:
     """Wait until the cluster acts at the version of a rollout."""
     watch = _Watch(report)
-    state = await watch.look(cluster)
+    state = await watch.poll(cluster)
     while state.state != "ready":
         await asyncio.sleep(_POLL_S)
-        state = await watch.look(cluster)
+        state = await watch.poll(cluster)
     ended = (await cluster.ask(lambda client: client.upgrade())).last_rollout
     if ended is None or (ended.id, ended.outcome) != (rollout_id, "done"):
         raise _needs_operator(state, f"its rollout is not done, and it acts at {state.acting}")
@@ -100,23 +100,23 @@ async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
     """Let the previous cluster run the version for a while; it must stay healthy."""
     watch = _Watch(report)
     while True:
-        state = await watch.look(cluster)
+        state = await watch.poll(cluster)
         if state.state == "ready" and state.now_ms is not None:
             left_s = soak_s - (state.now_ms - (state.ended_at_ms or 0)) / 1000
             if left_s <= 0:
                 return
-            watch.tell(cluster.name, f"must run for {soak_s:g} s before the next cluster")
+            watch.report_once(cluster.name, f"must run for {soak_s:g} s before the next cluster")
         await asyncio.sleep(_POLL_S)
 
 
 class _Watch:
-    """Looks at a cluster again and again, and reports what is new."""
+    """Polls a cluster, and reports what is new."""
 
     def __init__(self, report: Report) -> None:
-        self._report, self._told = report, ""
+        self._report, self._reported = report, ""
         self._blocked_since_s: float | None = None
 
-    async def look(self, cluster: FleetCluster) -> ClusterState:
+    async def poll(self, cluster: FleetCluster) -> ClusterState:
         """Return the state of a cluster.
 
         Raises:
@@ -124,7 +124,7 @@ class _Watch:
         """
         state, now_s = await state_of(cluster), asyncio.get_running_loop().time()
         if state.note:
-            self.tell(cluster.name, state.note)
+            self.report_once(cluster.name, state.note)
         if state.state != "blocked":
             self._blocked_since_s = None
         elif self._blocked_since_s is None:
@@ -134,10 +134,10 @@ class _Watch:
             raise _needs_operator(state, state.note)
         return state
 
-    def tell(self, name: str, what: str) -> None:
-        """Report something once."""
-        if what != self._told:
-            self._told = what
+    def report_once(self, name: str, what: str) -> None:
+        """Report a text, unless it is the same as the last one."""
+        if what != self._reported:
+            self._reported = what
             self._report(name, what)
 
 

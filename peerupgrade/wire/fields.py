@@ -165,9 +165,9 @@ def broadcast_from_text(text: str | bytes) -> Broadcast | RecordChange | None:
         return None  # a bad message must not end the subscription
 
 
-def news_to_text(news: FloorAcknowledged) -> bytes:
+def broadcast_to_text(message: FloorAcknowledged) -> bytes:
     """Convert a message that a member sends itself; scripts write the others."""
-    return msgspec.json.encode({"kind": "floor_acknowledged", **_to_fields(news)})
+    return msgspec.json.encode({"kind": "floor_acknowledged", **_to_fields(message)})
 
 
 def _flat(value: object) -> dict[str, str]:

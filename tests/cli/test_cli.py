@@ -586,7 +586,7 @@ def test_a_wrong_command_line_is_one_line_and_exit_2(run, words, said):
 
 
 def test_an_internal_error_is_one_line_with_a_hint(run, node, monkeypatch):
-    monkeypatch.setattr("peerupgrade.cli.inspect.cluster.print_pairs", lambda _: 1 / 0)
+    monkeypatch.setattr("peerupgrade.cli.inspect.status.print_pairs", lambda _: 1 / 0)
     code, out, err = run("status")
     assert (code, out) == (70, "")
     assert err.count("\n") == 1
@@ -602,7 +602,7 @@ def test_an_interrupt_is_exit_130(run, node, monkeypatch):
     def interrupted(_):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("peerupgrade.cli.inspect.cluster.print_pairs", interrupted)
+    monkeypatch.setattr("peerupgrade.cli.inspect.status.print_pairs", interrupted)
     assert run("status") == (130, "", "")
 
 

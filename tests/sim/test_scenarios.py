@@ -570,7 +570,7 @@ def test_a_late_broadcast_of_a_lost_raise_is_ignored():
     scene.stage.stall("b")
     scene.stage.stall("c")
     scene.let(RAISED)
-    ghost = scene.stage.hosts["b"].news[-1]
+    ghost = scene.stage.hosts["b"].record_messages[-1]
     assert ghost.record.acting == V("2.0")
     scene.stage.kill("a")
     scene.forget()
@@ -672,7 +672,7 @@ def test_a_master_that_missed_a_second_verification_steps_down():
     scene.stage.rename_store()
     scene.feed("b", BroadcastReceived(Subscribed()))
     scene.run(but=[("received", "a")])
-    scene.stage.hosts["a"].news = ()
+    scene.stage.hosts["a"].record_messages = ()
     scene.feed(
         "a", BroadcastReceived(Subscribed())
     )  # the subscription to the members did not break
@@ -687,7 +687,7 @@ def test_the_heartbeat_reveals_an_unannounced_verification():
     scene.feed("b", BroadcastReceived(Subscribed()))
     scene.run(but=[("received", "a"), ("received", "c")])
     for name in "ac":
-        scene.stage.hosts[name].news = ()
+        scene.stage.hosts[name].record_messages = ()
     scene.run(15.0)
     assert scene.record.identity == scene.stage.store.identity
 

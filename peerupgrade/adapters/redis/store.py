@@ -83,8 +83,8 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 from peerupgrade.wire import (
+    broadcast_to_text,
     member_from_fields,
-    news_to_text,
     record_from_fields,
     record_to_fields,
     request_to_fields,
@@ -241,7 +241,7 @@ class RedisStore:
 
     def send_to_master(self, news: FloorAcknowledged) -> None:
         """See `ports`."""
-        self.client.post(b"PUBLISH", self._keys.members_channel, news_to_text(news))
+        self.client.post(b"PUBLISH", self._keys.members_channel, broadcast_to_text(news))
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the history, newest first; each has an `id`.

@@ -51,12 +51,12 @@ async def logs(
         return
     last = _print(output, as_json=target.as_json)
     if follow:
-        await _follow(name, target, client, last)
+        await _print_new_lines(name, target, client, last)
     elif not last:
         print_message(f"neither a step nor a program of {name} has printed anything")
 
 
-async def _follow(name: str, target: Target, client: Client | None, last: int) -> NoReturn:
+async def _print_new_lines(name: str, target: Target, client: Client | None, last: int) -> NoReturn:
     outage = Outage()
     while True:
         await next_poll()

@@ -258,7 +258,7 @@ async def status(*, wait: Wait = False, target: Target = DEFAULT) -> int:
     client = connect(target)
     upgrade = await client.upgrade()
     if wait:
-        return await _follow(target, client, upgrade)
+        return await _wait_for_end(target, client, upgrade)
     _show(target, client, upgrade)
     return ExitCode.OK
 
@@ -383,7 +383,7 @@ async def finish(
     """Report the result of a command, or wait for the end of the rollout."""
     if wait:
         print_message(message)
-        return await _follow(target, client, upgrade)
+        return await _wait_for_end(target, client, upgrade)
     print_outcome(target, client, message)
     return ExitCode.OK
 
@@ -391,7 +391,7 @@ async def finish(
 # --- waiting --------------------------------------------------------------------------------------
 
 
-async def _follow(target: Target, client: Client, upgrade: Upgrade) -> int:
+async def _wait_for_end(target: Target, client: Client, upgrade: Upgrade) -> int:
     """Report progress until the rollout has ended, or an operator must decide."""
     reported, outage, delays = "", Outage(), Delays()
     is_task = upgrade.rollout is not None and bool(upgrade.rollout.task)

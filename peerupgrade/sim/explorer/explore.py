@@ -107,10 +107,10 @@ class _Seen:
 
     def __init__(self) -> None:
         self._faults: dict[bytes, list[Faults]] = {}
-        self._steps: list[tuple[int, StageEvent | None]] = []
+        self._origins: list[tuple[int, StageEvent | None]] = []
 
     def __len__(self) -> int:
-        return len(self._steps)
+        return len(self._origins)
 
     def number(
         self, key: bytes, world: SmallWorld, before: int, move: StageEvent | None
@@ -120,16 +120,16 @@ class _Seen:
         if any(faults.cover(world.faults) for faults in known):
             return None
         known.append(world.faults)
-        self._steps.append((before, move))
-        return len(self._steps) - 1
+        self._origins.append((before, move))
+        return len(self._origins) - 1
 
     def path(self, number: int) -> list[StageEvent]:
         """Return the moves that led to a world."""
         path: list[StageEvent] = []
-        number, move = self._steps[number]
+        number, move = self._origins[number]
         while move is not None:
             path.append(move)
-            number, move = self._steps[number]
+            number, move = self._origins[number]
         return path[::-1]
 
 
@@ -148,14 +148,14 @@ def explore(
     seen.number(start.key, start, 0, None)
     frontier = [(0, start)]
     while frontier and not result.problem:
-        following: list[tuple[int, SmallWorld]] = []
+        next_frontier: list[tuple[int, SmallWorld]] = []
         for place, (number, world) in enumerate(frontier):
-            if not _expand(number, world, seen, following, result, sample):
+            if not _expand(number, world, seen, next_frontier, result, sample):
                 break
             if progress is not None and place % _PROGRESS_EVERY == 0:
                 result.states = len(seen)
-                progress(result, len(frontier) - place + len(following))
-        frontier = following
+                progress(result, len(frontier) - place + len(next_frontier))
+        frontier = next_frontier
         result.depth += 1
     result.states, result.seconds = len(seen), perf_counter() - began_s
     if progress is not None:
@@ -219,7 +219,7 @@ def _expand(
     number: int,
     world: SmallWorld,
     seen: _Seen,
-    following: list[tuple[int, SmallWorld]],
+    next_frontier: list[tuple[int, SmallWorld]],
     result: Result,
     sample: int,
 ) -> bool:
@@ -238,7 +238,7 @@ def _expand(
         continues = continues or key_after != key
         number_after = seen.number(key_after, world_after, number, move)
         if number_after is not None:
-            following.append((number_after, world_after))
+            next_frontier.append((number_after, world_after))
     if not continues or number % sample == 0:
         result.problem = _check_recovery(world, result)
         result.path = seen.path(number) if result.problem else []
@@ -319,12 +319,12 @@ def story(config: Config, path: list[StageEvent]) -> list[str]:
         except (ViolationError, AssertionError):
             lines.append(f"{number:3d}  {what}")
             break
-        news = [outcome(one.request, one.reply) for one in journal.served]
-        news += [
+        outcomes = [outcome(one.request, one.reply) for one in journal.served]
+        outcomes += [
             f"{name} operates at {version}" if version else f"{name} suspends: {reason}"
             for name, version, reason in journal.operated
         ]
-        lines.append(f"{number:3d}  {'; '.join([what, *filter(None, news)])}")
+        lines.append(f"{number:3d}  {'; '.join([what, *filter(None, outcomes)])}")
     return lines
 
 

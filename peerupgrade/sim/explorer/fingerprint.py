@@ -150,7 +150,9 @@ def _flatten_host(stage: Stage, host: Host) -> _Flat:
         flat.add(_is_awaited(host.node, reply.requester, reply.call))
         flat.add(reply.requester)
         flat.add(reply.reply)
-    flat.add((host.saving, host.preparing, host.watching, host.news, host.changes))
+    flat.add(
+        (host.saving, host.preparing, host.watching, host.record_messages, host.member_messages)
+    )
     if host.node is not None:
         _add_node(flat, stage, host, host.node)
     return flat
@@ -320,7 +322,10 @@ def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
 
 def _is_under_way(stage: Stage) -> bool:
     """True if a message is on its way to a node: it may bring what the store has passed."""
-    return any(host.news or host.changes or host.replies for host in stage.hosts.values())
+    return any(
+        host.record_messages or host.member_messages or host.replies
+        for host in stage.hosts.values()
+    )
 
 
 def _outline(record: ClusterRecord) -> _Flat:
@@ -348,17 +353,19 @@ def _copied(stage: Stage, order: Sequence[str]) -> list[_Flat]:
         master = host.node.master if host.node is not None else None
         received = master.changes if master is not None else ()
         flat.plain.append(len(received))
-        changes = (*received, *host.changes)
+        changes = (*received, *host.member_messages)
         flat.plain += [order.index(m.id) for m in changes if isinstance(m, MemberChanged)]
         told = master.acknowledged if master is not None else ()
         record = stage.store.state.record
-        flat.plain += [_acknowledged(news, record, order) for news in (told, host.changes)]
+        flat.plain += [
+            _acknowledged(messages, record, order) for messages in (told, host.member_messages)
+        ]
         flats.append(flat)
     return flats
 
 
 def _acknowledged(
-    news: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
+    messages: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
 ) -> list[int]:
     """Return which members these messages say have acknowledged the floor of the record."""
     if record is None or not record.is_raising:
@@ -366,7 +373,7 @@ def _acknowledged(
     floor = (record.epoch, record.floor_revision)
     return sorted(
         order.index(one.id)
-        for one in news
+        for one in messages
         if isinstance(one, FloorAcknowledged) and (one.epoch, one.floor_revision) == floor
     )
 

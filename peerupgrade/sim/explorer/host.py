@@ -94,7 +94,7 @@ class Host:
         shown: the version whose provisional behaviour the operations that still drain may show.
         step_ends: how the steps of a node upgrade end.
         unhealthy: why the program's probes fail; "" if they succeed.
-        news, changes: messages on their way, on the record's channel and on the members' channel.
+        record_messages, member_messages: broadcasts on their way, by their channel.
         flat: the fingerprint's cache.
     """
 
@@ -125,8 +125,8 @@ class Host:
     step_ends: StepOutcome = StepOutcome.DONE
     probing: int | None = None
     unhealthy: str = ""
-    news: tuple[Broadcast, ...] = ()
-    changes: tuple[Broadcast, ...] = ()
+    record_messages: tuple[Broadcast, ...] = ()
+    member_messages: tuple[Broadcast, ...] = ()
     timers: dict[Timer, SetTimer] = field(default_factory=dict)
     flat: Any = None
 
@@ -148,7 +148,7 @@ class Host:
     def end_process(self) -> None:
         """Drop the process, and everything that it waits for."""
         self.node, self.watching, self.paused, self.slept_at_call = None, False, False, None
-        self.replies, self.votes, self.news, self.changes = (), (), (), ()
+        self.replies, self.votes, self.record_messages, self.member_messages = (), (), (), ()
         self.saving = self.switching = self.draining = self.preparing = self.ordered = None
         self.probing = self.shown = None
         self.timers.clear()
@@ -157,9 +157,9 @@ class Host:
         """Everything that can happen next to the running process."""
         yield from numbered("reply", self.name, self.replies)
         yield from numbered("voted", self.name, self.votes)
-        if self.news and not self.stalled:
+        if self.record_messages and not self.stalled:
             yield StageEvent("received", self.name, 0)
-        if self.changes and not self.stalled:
+        if self.member_messages and not self.stalled:
             yield StageEvent("received", self.name, 1)
         for kind, work in (
             ("saved", self.saving),

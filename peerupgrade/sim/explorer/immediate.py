@@ -81,8 +81,8 @@ def queue_newest(host: Host, message: Broadcast) -> None:
     Changes of members are not queued: their subscriber reads all members when it wakes up.
     """
     if not isinstance(message, MemberNews):
-        kept = (old for old in host.news if not _replaces(message, old))
-        host.news = (*kept, message)
+        kept = (old for old in host.record_messages if not _replaces(message, old))
+        host.record_messages = (*kept, message)
 
 
 def _replaces(message: Broadcast, old: Broadcast) -> bool:

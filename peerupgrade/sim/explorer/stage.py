@@ -310,7 +310,7 @@ class Stage:
             case SetTimer(timer):
                 host.timers[timer] = effect
             case WatchMembers(on):
-                host.watching, host.changes = on, (Subscribed(),) if on else ()
+                host.watching, host.member_messages = on, (Subscribed(),) if on else ()
             case (
                 Persist()
                 | Switch()
@@ -321,8 +321,8 @@ class Stage:
                 | RunProbes()
             ):
                 self._begin_work(host, effect)
-            case SendToMaster(news):
-                self._publish([news])
+            case SendToMaster(message):
+                self._publish([message])
             case Operate(version, reason):
                 self._journal.operated.append((host.name, version, reason))
             case Stopped():
@@ -392,15 +392,15 @@ class Stage:
                 if "newest" in self.config.immediate and (host.paused or host.stalled):
                     queue_newest(self._own(name), message)
                 elif members:
-                    self._own(name).changes += (message,)
+                    self._own(name).member_messages += (message,)
                 else:
-                    self._own(name).news += (message,)
+                    self._own(name).record_messages += (message,)
 
     def _receive(self, host: Host, *, on_members_channel: bool) -> None:
         if on_members_channel:
-            message, host.changes = _taken(host.changes, 0)
+            message, host.member_messages = _taken(host.member_messages, 0)
         else:
-            message, host.news = _taken(host.news, 0)
+            message, host.record_messages = _taken(host.record_messages, 0)
         self._feed(host, BroadcastReceived(message, on_members_channel=on_members_channel))
 
     # --- commands: nodes --------------------------------------------------------------------------
@@ -433,7 +433,7 @@ class Stage:
         )
         lock = MastershipConfig(self.config.lock_servers, self.config.ttl_s)
         host.node = NodeCore(config, lock, host.disk, host.draws, probing=self.config.probing)
-        host.news = (Subscribed(),)
+        host.record_messages = (Subscribed(),)
         self.feed(name, Start())
 
     def kill(self, name: str, *, lose_disk: bool = False, lose_requests: bool = False) -> None:
@@ -474,14 +474,14 @@ class Stage:
     def reconnect(self, name: str) -> None:
         """Break the subscriptions and renew them; messages on their way are lost."""
         host = self._own(name)
-        host.news = host.changes = ()
+        host.record_messages = host.member_messages = ()
         self._resubscribe(host)
         self._do_immediate()
 
     def _resubscribe(self, host: Host) -> None:
         if host.node is not None:
-            host.news = (*host.news, Subscribed())
-            host.changes = (*host.changes, Subscribed()) if host.watching else ()
+            host.record_messages = (*host.record_messages, Subscribed())
+            host.member_messages = (*host.member_messages, Subscribed()) if host.watching else ()
 
     # --- commands: the store and time -------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""The cluster: `status`, `why`, `history`."""
+"""The cluster: `status`, `top`, `why`, `history`, `raises`."""
 
 from __future__ import annotations
 
