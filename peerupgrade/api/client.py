@@ -12,19 +12,12 @@ from urllib.parse import SplitResult, urlsplit
 import h11
 import msgspec
 
+from peerupgrade import errors
 from peerupgrade.api.certificates import client_context
 from peerupgrade.api.declare import JSON, Endpoint
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.exchange import exchange
 from peerupgrade.api.structs.base import Error
-from peerupgrade.errors import (
-    ConfigError,
-    NodeError,
-    NotFoundError,
-    PeerUpgradeError,
-    RefusedError,
-    UnavailableError,
-)
 
 Q = TypeVar("Q")
 R = TypeVar("R")
@@ -106,7 +99,7 @@ class Client(Contract):
                     if line.startswith(b"data: "):
                         self.received = line.removeprefix(b"data: ")
                         yield self._decode(endpoint.response)
-        raise UnavailableError(f"the node at {self.url} ended the stream")
+        raise errors.UnavailableError(f"the node at {self.url} ended the stream")
 
     @asynccontextmanager
     async def _exchange(
@@ -127,7 +120,7 @@ class Client(Contract):
         try:
             head = h11.Request(method=endpoint.method, target=target, headers=encoded)
         except h11.LocalProtocolError:  # its text does not name the header
-            raise ConfigError("the token has characters that cannot be sent") from None
+            raise errors.ConfigError("the token has characters that cannot be sent") from None
         tls = client_context(*self._certificates) if url.scheme == "https" else None
         try:
             async with exchange(url, head, body, silence_max_s, tls) as response:
@@ -143,21 +136,21 @@ class Client(Contract):
         except ValueError:  # the port is not a number
             usable = False
         if not usable:
-            raise ConfigError(
+            raise errors.ConfigError(
                 f"server {self.url!r} cannot be used", hint="give http://HOST:PORT of a node"
             )
         return url
 
-    def _unreachable(self, error: Exception) -> UnavailableError:
+    def _unreachable(self, error: Exception) -> errors.UnavailableError:
         if isinstance(error, ssl.SSLError):
             reason = getattr(error, "verify_message", "") or error.reason or str(error)
-            return UnavailableError(
+            return errors.UnavailableError(
                 f"the node at {self.url} has no certificate that is trusted here ({reason})",
                 hint="name a file with its authority in SSL_CERT_FILE",
             )
         number = getattr(error, "errno", None)
         reason = os.strerror(number) if number and number > 0 else str(error) or "timed out"
-        return UnavailableError(
+        return errors.UnavailableError(
             f"the node at {self.url} does not answer ({reason})",
             hint="check that it runs and that this is its address",
         )
@@ -166,24 +159,24 @@ class Client(Contract):
         try:
             return msgspec.json.decode(self.received, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise UnavailableError(
+            raise errors.UnavailableError(
                 f"{self.url} does not respond like a node", hint="check that this is its address"
             ) from error
 
-    def _error(self, status: int) -> PeerUpgradeError:
+    def _error(self, status: int) -> errors.PeerUpgradeError:
         """Convert an error response to an exception."""
         error = self._decode(Error)
         message, hint = error.error or f"status {status}", error.hint
         if status == 400 and _NEWER_FIELD in message:
-            return NotFoundError(message, hint=_TOO_OLD)
+            return errors.NotFoundError(message, hint=_TOO_OLD)
         match status:
             case 409:
-                return RefusedError(message, rule=error.rule, hint=hint)
+                return errors.RefusedError(message, rule=error.rule, hint=hint)
             case 503:
-                return UnavailableError(message, hint=hint)
+                return errors.UnavailableError(message, hint=hint)
             case 404:  # without a hint, the path is unknown
-                return NotFoundError(message, hint=hint or _TOO_OLD)
+                return errors.NotFoundError(message, hint=hint or _TOO_OLD)
             case 400 | 401 | 403 | 413 | 422:
-                return ConfigError(message, hint=hint)
+                return errors.ConfigError(message, hint=hint)
             case _:
-                return NodeError(message, hint=hint)
+                return errors.NodeError(message, hint=hint)

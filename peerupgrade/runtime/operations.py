@@ -25,17 +25,8 @@ from peerupgrade.core.explain.why import (
 )
 from peerupgrade.core.gossip.view import GossipView, observe
 from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.messages import replies
 from peerupgrade.core.messages.inputs import Resign, SetAway
-from peerupgrade.core.messages.replies import (
-    Conflict,
-    Done,
-    Failed,
-    NotMember,
-    Refused,
-    Reply,
-    Resolved,
-    SnapshotRead,
-)
 from peerupgrade.core.messages.requests import (
     Exclude,
     OperatorRequest,
@@ -191,7 +182,7 @@ class Operations:
     def _report(
         self,
         snapshot: Snapshot | None,
-        failure: Failed | None,
+        failure: replies.Failed | None,
         live: bool,
         as_of_ms: int,
         now_ms: int,
@@ -228,7 +219,9 @@ class Operations:
         has_turn = rollout is not None and rollout.turn_of(status.name) is not None
         return has_turn and status.state is NodeState.AWAY
 
-    def _local_blockers(self, failure: Failed | None, live: bool, now_ms: int) -> list[Blocker]:
+    def _local_blockers(
+        self, failure: replies.Failed | None, live: bool, now_ms: int
+    ) -> list[Blocker]:
         """Find the blockers that only this node can know."""
         now_s = self.ports.clock.now_s()
         since_s = None if failure is None else (self._store_failing_since_s or now_s)
@@ -240,19 +233,19 @@ class Operations:
         lock_failures = [lock.failure for lock in self.ports.locks if lock.failure is not None]
         return local_blockers(status, now_ms, live, refusal, lock_failures)
 
-    async def _read_store(self) -> tuple[Snapshot | None, Failed | None]:
+    async def _read_store(self) -> tuple[Snapshot | None, replies.Failed | None]:
         """Read a snapshot, and why the store fails; it may still answer reads."""
         store = self.ports.store
         try:
             async with asyncio.timeout(_STORE_TIMEOUT_S):
                 reply = await store.call(ReadSnapshot())
-                if isinstance(reply, SnapshotRead):
+                if isinstance(reply, replies.SnapshotRead):
                     return reply.snapshot, await store.refusal()
         except TimeoutError:
-            return None, Failed("it did not answer in time")
+            return None, replies.Failed("it did not answer in time")
         except PeerUpgradeError as error:
-            return None, Failed.from_error(error)
-        assert isinstance(reply, Failed)
+            return None, replies.Failed.from_error(error)
+        assert isinstance(reply, replies.Failed)
         return None, reply
 
     async def history(self, count: int) -> list[dict[str, str]]:
@@ -329,7 +322,7 @@ class Operations:
         reported = await read_failing_commands(self.ports.store)
         return {**reported, self._name: tuple(self.application.look_up(version))}
 
-    async def submit(self, request: OperatorRequest | Resolve) -> Reply:
+    async def submit(self, request: OperatorRequest | Resolve) -> replies.Reply:
         """Submit a change to the store.
 
         Returns:
@@ -342,7 +335,7 @@ class Operations:
         """
         return self._accepted(request, await self.ports.store.call(request))
 
-    async def run_command(self, command: OperatorCommand) -> Reply:
+    async def run_command(self, command: OperatorCommand) -> replies.Reply:
         """Start a rollout or a downgrade, or control the rollout in progress.
 
         Raises:
@@ -356,36 +349,36 @@ class Operations:
                 raise unverified_error()
             request = apply_command(snapshot, command)
             reply = await self.ports.store.call(request)
-            if not isinstance(reply, Conflict):
+            if not isinstance(reply, replies.Conflict):
                 return self._accepted(request, reply)
         raise RefusedError("the cluster record keeps changing", rule=Rule.BUSY, hint="try again")
 
     async def _snapshot(self) -> Snapshot:
         reply = await self.ports.store.call(ReadSnapshot())
-        if not isinstance(reply, SnapshotRead):
+        if not isinstance(reply, replies.SnapshotRead):
             raise UnavailableError("the store does not answer", hint="try again later")
         return reply.snapshot
 
-    def _accepted(self, request: OperatorRequest | Resolve, reply: Reply) -> Reply:
+    def _accepted(self, request: OperatorRequest | Resolve, reply: replies.Reply) -> replies.Reply:
         """Return the reply if the change was made; otherwise raise the reason."""
         config = self.core.membership.config
         match reply:
-            case Done() | Resolved():
+            case replies.Done() | replies.Resolved():
                 return reply
-            case Refused():
+            case replies.Refused():
                 subject = getattr(request, "id", config.id)
                 raise refusal_error(reply, subject, config.installed, config.lowest, config.scheme)
-            case Failed(refused=True):
+            case replies.Failed(refused=True):
                 raise UnavailableError(reply.reason, hint=reply.hint)
-            case Failed(reason):
+            case replies.Failed(reason):
                 raise UnavailableError(
                     reason, hint="the change may have been made: check before trying again"
                 )
-            case Conflict():
+            case replies.Conflict():
                 raise RefusedError(
                     "the member has changed in the meantime", hint="check it and try again"
                 )
-            case NotMember():
+            case replies.NotMember():
                 assert isinstance(request, Exclude | TakeSlot)
                 raise KeyError(request.id)
             case _:
@@ -470,7 +463,7 @@ class Operations:
         return RefusedError(f"node {self._name!r} {reason}", rule=Rule.NO_CODECS, hint=hint)
 
 
-def _store_note(failure: Failed | None, live: bool) -> str:
+def _store_note(failure: replies.Failed | None, live: bool) -> str:
     """Describe a problem of the store, and whether the data is old; "" if there is none."""
     if failure is None:
         return ""

@@ -18,17 +18,7 @@ from typing import Any, TypeVar, get_args, get_type_hints
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.messages.broadcasts import (
-    Broadcast,
-    FloorAcknowledged,
-    LockReleased,
-    MasterHeartbeat,
-    MemberChanged,
-    MemberExcluded,
-    MemberReplaced,
-    RecordChanged,
-    StoreUnverified,
-)
+from peerupgrade.core.messages import broadcasts
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
@@ -53,15 +43,15 @@ _READERS: dict[type, Mapping[str, tuple[Callable[[Any], object], bool]]] = {}
 _KEY_NAMES: dict[type, Mapping[str, str]] = {}
 _VERSION, _KEY = re.compile(VERSION_CHARACTERS), re.compile("[0-9]+")
 _DECODER = msgspec.json.Decoder(_Fields)
-_BROADCASTS: Mapping[str, type[Broadcast]] = {
-    "record": RecordChanged,
-    "member": MemberChanged,
-    "floor_acknowledged": FloorAcknowledged,
-    "master_heartbeat": MasterHeartbeat,
-    "lock_released": LockReleased,
-    "excluded": MemberExcluded,
-    "replaced": MemberReplaced,
-    "unverified": StoreUnverified,
+_BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
+    "record": broadcasts.RecordChanged,
+    "member": broadcasts.MemberChanged,
+    "floor_acknowledged": broadcasts.FloorAcknowledged,
+    "master_heartbeat": broadcasts.MasterHeartbeat,
+    "lock_released": broadcasts.LockReleased,
+    "excluded": broadcasts.MemberExcluded,
+    "replaced": broadcasts.MemberReplaced,
+    "unverified": broadcasts.StoreUnverified,
 }
 
 
@@ -150,7 +140,7 @@ def request_to_fields(request: Request) -> _Fields:
 
 
 @lru_cache(maxsize=32)
-def broadcast_from_text(text: str | bytes) -> Broadcast | RecordChange | None:
+def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChange | None:
     """Read a message from a channel; None if it is unknown or invalid.
 
     Nodes of one process share what they have read.
@@ -165,7 +155,7 @@ def broadcast_from_text(text: str | bytes) -> Broadcast | RecordChange | None:
         return None  # a bad message must not end the subscription
 
 
-def broadcast_to_text(message: FloorAcknowledged) -> bytes:
+def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
     """Convert a message that a member sends itself; scripts write the others."""
     return msgspec.json.encode({"kind": "floor_acknowledged", **_to_fields(message)})
 

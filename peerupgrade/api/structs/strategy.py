@@ -7,22 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
 from msgspec import Meta, defstruct
 
-from peerupgrade.core.model.rollout_options import (
-    BUDGET,
-    NODES_MAX,
-    ONE_BY_ONE,
-    OPTIONS,
-    Changes,
-    Strategy,
-    parse_options,
-    to_options,
-)
+from peerupgrade.core.model import rollout_options
 from peerupgrade.declarations import Declaration
 from peerupgrade.errors import ConfigError
 
 _BUDGET = (
-    Annotated[int, Meta(ge=1, le=NODES_MAX)]
-    | Annotated[str, Meta(extra_json_schema={"pattern": BUDGET})]
+    Annotated[int, Meta(ge=1, le=rollout_options.NODES_MAX)]
+    | Annotated[str, Meta(extra_json_schema={"pattern": rollout_options.BUDGET})]
 )
 
 
@@ -32,7 +23,9 @@ def _kind(declared: Declaration) -> Any:
 
 
 def _struct(name: str, about: str, *, strict: bool) -> Any:
-    fields = [(option, _kind(declared), None) for option, declared in OPTIONS.items()]
+    fields = [
+        (option, _kind(declared), None) for option, declared in rollout_options.OPTIONS.items()
+    ]
     namespace = {"__doc__": about}
     return defstruct(
         name,
@@ -57,34 +50,34 @@ else:
     )
 
 
-def options_of(strategy: Strategy) -> StrategyOptions:
+def options_of(strategy: rollout_options.Strategy) -> StrategyOptions:
     """Convert a strategy to the form that requests and responses use."""
-    values = to_options(strategy)
+    values = rollout_options.to_options(strategy)
     share = values.pop("budget_percent")
     return StrategyOptions(**values | ({"budget": f"{share}%"} if share else {}))
 
 
-def strategy_of(options: StrategyOptions) -> Strategy:
+def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
     """Read a strategy from a response; values that only newer releases know are ignored."""
-    strategy = ONE_BY_ONE
+    strategy = rollout_options.ONE_BY_ONE
     for name, value in _given(options).items():
         try:
-            strategy = replace(strategy, **parse_options({name: value}))
+            strategy = replace(strategy, **rollout_options.parse_options({name: value}))
         except ConfigError:
             continue
     return strategy
 
 
-def changes_in(options: StrategyChanges) -> Changes:
+def changes_in(options: StrategyChanges) -> rollout_options.Changes:
     """Read the strategy options of a request.
 
     Raises:
         ConfigError: a value cannot be used.
     """
-    return parse_options(_given(options))
+    return rollout_options.parse_options(_given(options))
 
 
 def _given(options: Any) -> dict[str, Any]:
     """Return the options that have a value."""
-    values = {name: getattr(options, name, None) for name in OPTIONS}
+    values = {name: getattr(options, name, None) for name in rollout_options.OPTIONS}
     return {name: value for name, value in values.items() if value is not None}

@@ -11,11 +11,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, NotedReason, Reason, author
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import (
-    moment,
-    plain,
-    print_outcome,
-)
+from peerupgrade.cli.terminal.show import moment, plain, print_outcome
 
 
 @command("hold", responds="hold")

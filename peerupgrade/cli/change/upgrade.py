@@ -45,19 +45,9 @@ from peerupgrade.cli.terminal.show import (
     print_table,
     span,
 )
-from peerupgrade.cli.terminal.words import (
-    hold_text,
-    print_blockers,
-    strategy_text,
-)
+from peerupgrade.cli.terminal.words import hold_text, print_blockers, strategy_text
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.errors import (
-    ConfigError,
-    ExitCode,
-    NotFoundError,
-    RefusedError,
-    UnavailableError,
-)
+from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
 
 Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]

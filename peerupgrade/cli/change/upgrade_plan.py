@@ -28,11 +28,7 @@ from peerupgrade.cli.terminal.show import (
     span,
     yes_no,
 )
-from peerupgrade.cli.terminal.words import (
-    hold_text,
-    print_blockers,
-    strategy_text,
-)
+from peerupgrade.cli.terminal.words import hold_text, print_blockers, strategy_text
 from peerupgrade.errors import ExitCode
 
 _AFTER = {"all": "once all earlier nodes are back", "resume": "after upgrade resume"}

@@ -7,13 +7,7 @@ from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.topology import HEADINGS, reachability
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import (
-    age,
-    plain,
-    print_response,
-    print_staleness,
-    print_table,
-)
+from peerupgrade.cli.terminal.show import age, plain, print_response, print_staleness, print_table
 
 
 @command("members", responds="members")

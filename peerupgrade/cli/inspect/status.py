@@ -32,12 +32,7 @@ from peerupgrade.cli.terminal.show import (
     span,
     yes_no,
 )
-from peerupgrade.cli.terminal.words import (
-    hold_text,
-    print_blockers,
-    progress_bar,
-    progress_text,
-)
+from peerupgrade.cli.terminal.words import hold_text, print_blockers, progress_bar, progress_text
 from peerupgrade.core.model.history import change_text
 from peerupgrade.errors import ExitCode
 

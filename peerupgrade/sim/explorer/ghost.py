@@ -10,41 +10,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from peerupgrade.core.invariants import (
-    ActingOrder,
-    commits_ascend,
-    data_readable,
-    no_member_passed,
-    no_newer_record,
-    no_raise_while_away,
-    within_budget,
-)
+from peerupgrade.core import invariants
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done
-from peerupgrade.core.messages.requests import (
-    Admit,
-    Attach,
-    Claim,
-    Commit,
-    Exclude,
-    Leave,
-    ReleaseHold,
-    SetHold,
-)
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.sim.checks.judging import (
-    check_commit,
-    check_completion,
-    check_moment,
-    check_operating,
-    check_turn_step,
-    require,
-)
+from peerupgrade.sim.checks import judging
 from peerupgrade.sim.explorer.fingerprint import Remarks
 from peerupgrade.sim.explorer.host import Host
 from peerupgrade.sim.explorer.stage import Journal, ServedRequest, Stage
@@ -67,7 +43,7 @@ class Ghost:
         ended: turn, step and attempt of every step of a node upgrade that has run.
     """
 
-    operated: Mapping[str, ActingOrder] = field(default_factory=dict)
+    operated: Mapping[str, invariants.ActingOrder] = field(default_factory=dict)
     members: frozenset[str] = frozenset()
     forgotten: frozenset[str] = frozenset()
     excluded: frozenset[tuple[str, int]] = frozenset()
@@ -138,24 +114,24 @@ def _check_step(stage: Stage, ghost: Ghost, name: str, order: TurnStepOrder) -> 
     store, operating = stage.store, {node.id for node in stage.operating()}
     record = store.verified_record
     member = store.state.members.get(name) if record is not None else None
-    check_turn_step(name, order.progress, ghost.ended, member, operates=name in operating)
+    judging.check_turn_step(name, order.progress, ghost.ended, member, operates=name in operating)
     if order.progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
         rollout = store.state.record.rollout if store.state.record is not None else None
         running = {host.name for host in stage.hosts.values() if host.node is not None}
         down = (running - operating) | {name}
         budget = rollout.strategy.budget_for(len(store.state.members)) if rollout else len(down)
-        require(within_budget(down, budget))
+        judging.require(invariants.within_budget(down, budget))
 
 
 def _check_moment(stage: Stage, ghost: Ghost) -> None:
     everyone, record = stage.operating(), stage.store.verified_record
     reachable = [node for node in everyone if not _is_cut_off(stage.hosts[node.id], ghost, stage)]
-    check_moment(record, everyone, reachable, reachable, ghost.excluded)
+    judging.check_moment(record, everyone, reachable, reachable, ghost.excluded)
     if record is not None:
-        require(data_readable(_oldest_format(stage, ghost, record), reachable))
+        judging.require(invariants.data_readable(_oldest_format(stage, ghost, record), reachable))
         collections = stage.store.state.collections.values()
         formats = {parse_version(format_) for view in collections for format_ in view.counts}
-        require(no_newer_record(record, formats))
+        judging.require(invariants.no_newer_record(record, formats))
 
 
 def _is_cut_off(host: Host, ghost: Ghost, stage: Stage) -> bool:
@@ -183,33 +159,35 @@ def _oldest_format(stage: Stage, ghost: Ghost, record: ClusterRecord) -> Version
 def _after_switch(host: Host, ghost: Ghost, version: Version) -> Ghost:
     forgotten = host.disk_lost and ghost.lost  # neither its disk nor the store can know
     known = None if forgotten else ghost.operated.get(host.name)
-    reached = check_operating(host.name, version, host.disk, known, store_lost=ghost.lost)
+    reached = judging.check_operating(host.name, version, host.disk, known, store_lost=ghost.lost)
     return replace(ghost, operated={**ghost.operated, host.name: reached})
 
 
 def _after_request(stage: Stage, ghost: Ghost, served: ServedRequest) -> Ghost:
     match served.request, served.reply:
-        case Commit() as request, Done():
+        case requests.Commit() as request, Done():
             return _after_commit(ghost, request.kind, served, stage)
-        case Claim(), Claimed(epoch=epoch, view=view):
+        case requests.Claim(), Claimed(epoch=epoch, view=view):
             assert view.record is not None
             if view.record is served.before:
                 return ghost  # the same mastership has claimed twice
-            require(commits_ascend(ghost.newest, epoch, 0))  # the epoch itself must be a new one
+            judging.require(
+                invariants.commits_ascend(ghost.newest, epoch, 0)
+            )  # the epoch itself must be a new one
             return replace(ghost, newest=(epoch, view.record.revision))
-        case Admit(id=name), Admitted():
+        case requests.Admit(id=name), Admitted():
             return _after_registration(ghost, name)
-        case Attach(member=member), Attached() if member.id in served.members:
+        case requests.Attach(member=member), Attached() if member.id in served.members:
             return _after_registration(ghost, member.id)
-        case Leave(id=name), Done():
+        case requests.Leave(id=name), Done():
             return replace(ghost, members=ghost.members - {name})
-        case Exclude(id=name), Done():
+        case requests.Exclude(id=name), Done():
             tombstone = stage.store.state.excluded[name]
             excluded = ghost.excluded | {(tombstone.token, tombstone.incarnation)}
             return replace(ghost, members=ghost.members - {name}, excluded=excluded)
-        case SetHold(), Done():
+        case requests.SetHold(), Done():
             return replace(ghost, held=True)
-        case ReleaseHold(), _ if served.after is not None and served.after.hold is None:
+        case requests.ReleaseHold(), _ if served.after is not None and served.after.hold is None:
             return replace(ghost, held=False)  # also when the answer says that it may be lost
         case _:
             return ghost
@@ -226,30 +204,30 @@ def _after_commit(ghost: Ghost, kind: str, served: ServedRequest, stage: Stage) 
     assert record is not None
     assert before is not None
     newest = (record.epoch, record.revision)
-    require(commits_ascend(ghost.newest, *newest))
+    judging.require(invariants.commits_ascend(ghost.newest, *newest))
     held = ghost.held and not (record.hold is None and before.hold is not None)
     converted = max(filter(None, (ghost.converted, record.data)), default=None)
     if record.downgrades > before.downgrades:
         converted, held = record.data, record.hold is not None
     ghost = replace(ghost, newest=newest, held=held, converted=converted)
-    check_commit(before, record, held=held)
+    judging.check_commit(before, record, held=held)
     if before.acting is not None and record.acting is not None and record.acting > before.acting:
         _check_raise(stage, ghost, record.acting, served.members)
     if kind != DecisionKind.COMPLETED:
         return ghost
     completion = f"{record.acting}, {record.downgrades}"
     members = served.members.values()
-    check_completion(record, members, ghost.completed, completion, store_lost=ghost.lost)
+    judging.check_completion(record, members, ghost.completed, completion, store_lost=ghost.lost)
     return replace(ghost, completed=ghost.completed | {completion})
 
 
 def _check_raise(
     stage: Stage, ghost: Ghost, acting: Version, members: Mapping[str, Member]
 ) -> None:
-    require(no_raise_while_away(members.values()))
+    judging.require(invariants.no_raise_while_away(members.values()))
     running = {}
     for name in ghost.members - ghost.forgotten:  # if a forgotten one operates, S1 notices
         host, member = stage.hosts[name], members.get(name)
         if host.node is not None and member is not None and member.token == host.disk.token:
             running[name] = host.installed
-    require(no_member_passed(acting, running))
+    judging.require(invariants.no_member_passed(acting, running))

@@ -7,39 +7,22 @@ from copy import copy
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
+from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import Broadcast
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    Drain,
-    Persist,
-    PersistedState,
-    RunProbes,
-    RunSteps,
-    RunTurnStep,
-    SetTimer,
-    StopSteps,
-    Switch,
-    Timer,
-    TurnStepOrder,
-)
-from peerupgrade.core.messages.inputs import (
-    Drained,
-    Input,
-    LockReplied,
-    Persisted,
-    Probed,
-    StepOutcome,
-    StepsDone,
-    StoreReplied,
-    Switched,
-)
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 
 SOON_S = 0.3  # a timer this near may fire although the clock stands still
 
-Work: TypeAlias = Persist | Switch | Drain | RunSteps | StopSteps | RunTurnStep | RunProbes
+Work: TypeAlias = (
+    effects.Persist
+    | effects.Switch
+    | effects.Drain
+    | effects.RunSteps
+    | effects.StopSteps
+    | effects.RunTurnStep
+    | effects.RunProbes
+)
 
 
 class StageEvent(NamedTuple):
@@ -48,7 +31,7 @@ class StageEvent(NamedTuple):
     kind: str
     host: str
     which: int = 0
-    timer: Timer | None = None
+    timer: effects.Timer | None = None
 
 
 @dataclass(slots=True)
@@ -73,7 +56,7 @@ class Asked:
     """A request on its way to the store. It arrives even if its sender dies."""
 
     life: int
-    call: CallStore
+    call: effects.CallStore
     asked_s: float
 
 
@@ -102,7 +85,7 @@ class Host:
     installed: Version
     lowest: Version
     draws: Draws
-    disk: PersistedState = field(default_factory=PersistedState)
+    disk: effects.PersistedState = field(default_factory=effects.PersistedState)
     disk_lost: bool = False
     node: NodeCore | None = None
     life: int = 0
@@ -113,21 +96,21 @@ class Host:
     called: int = 0
     watching: bool = False
     asked: tuple[Asked, ...] = ()
-    replies: tuple[StoreReplied, ...] = ()
-    locking: tuple[CallLock, ...] = ()
-    votes: tuple[LockReplied, ...] = ()
-    saving: PersistedState | None = None
+    replies: tuple[inputs.StoreReplied, ...] = ()
+    locking: tuple[effects.CallLock, ...] = ()
+    votes: tuple[inputs.LockReplied, ...] = ()
+    saving: effects.PersistedState | None = None
     switching: int | None = None
     draining: int | None = None
     shown: Version | None = None
-    preparing: RunSteps | None = None
-    ordered: TurnStepOrder | None = None
-    step_ends: StepOutcome = StepOutcome.DONE
+    preparing: effects.RunSteps | None = None
+    ordered: effects.TurnStepOrder | None = None
+    step_ends: inputs.StepOutcome = inputs.StepOutcome.DONE
     probing: int | None = None
     unhealthy: str = ""
     record_messages: tuple[Broadcast, ...] = ()
     member_messages: tuple[Broadcast, ...] = ()
-    timers: dict[Timer, SetTimer] = field(default_factory=dict)
+    timers: dict[effects.Timer, effects.SetTimer] = field(default_factory=dict)
     flat: Any = None
 
     def clone(self) -> Host:
@@ -178,47 +161,47 @@ class Host:
     def begin(self, work: Work) -> None:
         """Begin something that ends with an event of its own, or interrupt it."""
         match work:
-            case Persist(state):
+            case effects.Persist(state):
                 self.saving = state
-            case Switch(_, _, attempt):
+            case effects.Switch(_, _, attempt):
                 self.switching = attempt
-            case Drain(behaviour, attempt):
+            case effects.Drain(behaviour, attempt):
                 self.draining, self.shown = attempt, behaviour.provisional or self.shown
-            case RunSteps():
+            case effects.RunSteps():
                 self.preparing = work
-            case StopSteps():
+            case effects.StopSteps():
                 self.preparing = None
-            case RunTurnStep(order):
+            case effects.RunTurnStep(order):
                 self.ordered = order
-            case RunProbes(call):
+            case effects.RunProbes(call):
                 self.probing = call
 
-    def finish(self, kind: str) -> Input:
+    def finish(self, kind: str) -> inputs.Input:
         """End the work that the event `kind` is about, and return what the node learns."""
         match kind:
             case "saved":
                 state, self.saving = self.saving, None
                 assert state is not None
                 self.disk = state
-                return Persisted(state)
+                return inputs.Persisted(state)
             case "switched":
                 attempt, self.switching = self.switching, None
                 assert attempt is not None
-                return Switched(attempt)
+                return inputs.Switched(attempt)
             case "drained":
                 attempt, self.draining = self.draining, None
                 assert attempt is not None
                 assert self.node is not None
                 self.shown = self.node.membership.provisional
-                return Drained(attempt)
+                return inputs.Drained(attempt)
             case "prepared":
                 steps, self.preparing = self.preparing, None
                 assert steps is not None
-                return StepsDone(steps.job, steps.epoch)
+                return inputs.StepsDone(steps.job, steps.epoch)
             case "probed":
                 call, self.probing = self.probing, None
                 assert call is not None
-                return Probed(call, self.unhealthy)
+                return inputs.Probed(call, self.unhealthy)
             case _:
                 raise ValueError(kind)
 

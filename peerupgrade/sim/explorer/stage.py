@@ -26,43 +26,8 @@ from typing import NamedTuple, TypeVar, assert_never
 from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Probing
+from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews, MemberReplaced, Subscribed
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    ConvertRecords,
-    Drain,
-    Effect,
-    Emit,
-    MeasureChecks,
-    Operate,
-    Persist,
-    PersistedState,
-    Requester,
-    RunProbes,
-    RunSteps,
-    RunTurnStep,
-    SendPacket,
-    SendToMaster,
-    SetTimer,
-    Stopped,
-    StopSteps,
-    StopTurnStep,
-    Switch,
-    TurnStepOrder,
-    WatchMembers,
-)
-from peerupgrade.core.messages.inputs import (
-    BroadcastReceived,
-    Input,
-    InstalledChanged,
-    LockReplied,
-    Start,
-    StepOutcome,
-    StoreReplied,
-    TimerFired,
-    TurnStepEnded,
-)
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import MoveRecords, Request
 from peerupgrade.core.model.member import Member
@@ -129,8 +94,8 @@ class Journal:
 
     served: list[ServedRequest] = field(default_factory=list)
     operated: list[tuple[str, Version | None, str]] = field(default_factory=list)
-    steps_begun: list[tuple[str, TurnStepOrder]] = field(default_factory=list)
-    steps_done: list[tuple[str, TurnStepOrder]] = field(default_factory=list)
+    steps_begun: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
+    steps_done: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -251,7 +216,7 @@ class Stage:
             case "timer":
                 assert event.timer is not None
                 timer = host.timers.pop(event.timer)
-                self._feed(host, TimerFired(timer.timer, timer.token))
+                self._feed(host, inputs.TimerFired(timer.timer, timer.token))
             case "stepped":
                 self._finish_turn_step(host)
             case _:
@@ -279,16 +244,16 @@ class Stage:
         outcome, progress = host.step_ends, order.progress
         if order.check_only:
             done = progress.is_installed(host.installed)
-            seen = StepOutcome.DONE if done else StepOutcome.NOT_DONE
-            outcome = seen if progress.step is TurnStep.INSTALL else StepOutcome.UNKNOWN
-        elif outcome is StepOutcome.DONE:
+            seen = inputs.StepOutcome.DONE if done else inputs.StepOutcome.NOT_DONE
+            outcome = seen if progress.step is TurnStep.INSTALL else inputs.StepOutcome.UNKNOWN
+        elif outcome is inputs.StepOutcome.DONE:
             self._journal.steps_done.append((host.name, order))
             if progress.step is TurnStep.INSTALL:
                 host.installed = progress.version
-                self._feed(host, InstalledChanged(progress.version, host.lowest))
-        self._feed(host, TurnStepEnded(order, outcome))
+                self._feed(host, inputs.InstalledChanged(progress.version, host.lowest))
+        self._feed(host, inputs.TurnStepEnded(order, outcome))
 
-    def _feed(self, host: Host, event: Input) -> None:
+    def _feed(self, host: Host, event: inputs.Input) -> None:
         assert host.node is not None
         for effect in host.node.handle(self.clock_s, event):
             self._perform(host, effect)
@@ -298,52 +263,54 @@ class Stage:
                 vote, host.votes = _taken(host.votes, 0)
                 self._feed(host, vote)
 
-    def _perform(self, host: Host, effect: Effect) -> None:
+    def _perform(self, host: Host, effect: effects.Effect) -> None:
         match effect:
-            case CallStore():
+            case effects.CallStore():
                 asked = Asked(host.life, effect, self.clock_s)
                 host.asked = tuple(sorted((*host.asked, asked), key=lambda one: one.call.requester))
-                if effect.requester is Requester.MEMBERSHIP:
+                if effect.requester is effects.Requester.MEMBERSHIP:
                     host.called = effect.call
-            case CallLock():
+            case effects.CallLock():
                 host.locking = (*host.locking, effect)
-            case SetTimer(timer):
+            case effects.SetTimer(timer):
                 host.timers[timer] = effect
-            case WatchMembers(on):
+            case effects.WatchMembers(on):
                 host.watching, host.member_messages = on, (Subscribed(),) if on else ()
             case (
-                Persist()
-                | Switch()
-                | Drain()
-                | RunSteps()
-                | StopSteps()
-                | RunTurnStep()
-                | RunProbes()
+                effects.Persist()
+                | effects.Switch()
+                | effects.Drain()
+                | effects.RunSteps()
+                | effects.StopSteps()
+                | effects.RunTurnStep()
+                | effects.RunProbes()
             ):
                 self._begin_work(host, effect)
-            case SendToMaster(message):
+            case effects.SendToMaster(message):
                 self._publish([message])
-            case Operate(version, reason):
+            case effects.Operate(version, reason):
                 self._journal.operated.append((host.name, version, reason))
-            case Stopped():
+            case effects.Stopped():
                 host.stopped = True
                 host.end_process()
-            case Emit() | SendPacket() | StopTurnStep():  # no gossip here, and no step is stopped
+            case (
+                effects.Emit() | effects.SendPacket() | effects.StopTurnStep()
+            ):  # no gossip here, and no step is stopped
                 pass
-            case ConvertRecords() | MeasureChecks():
+            case effects.ConvertRecords() | effects.MeasureChecks():
                 raise AssertionError("no program here has a collection or checks")
             case _:
                 assert_never(effect)
 
     def _begin_work(self, host: Host, work: Work) -> None:
         host.begin(work)
-        if isinstance(work, RunTurnStep):
+        if isinstance(work, effects.RunTurnStep):
             self._journal.steps_begun.append((host.name, work.order))
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def _reply(self, host: Host, reply: StoreReplied) -> None:
-        if host.slept_at_call is not None and reply.requester is Requester.MEMBERSHIP:
+    def _reply(self, host: Host, reply: inputs.StoreReplied) -> None:
+        if host.slept_at_call is not None and reply.requester is effects.Requester.MEMBERSHIP:
             host.slept_at_call = None if reply.call > host.slept_at_call else host.slept_at_call
         self._feed(host, reply)
 
@@ -352,7 +319,7 @@ class Stage:
         reply = self._serve(host.name, asked.call.request)
         if host.node is not None and host.life == asked.life:
             call = asked.call
-            replied = StoreReplied(call.requester, call.call, reply, asked.asked_s)
+            replied = inputs.StoreReplied(call.requester, call.call, reply, asked.asked_s)
             host.replies = (*host.replies, replied)
 
     def operate(self, request: Request) -> Reply:
@@ -377,7 +344,7 @@ class Stage:
         server = self.store if call.server == 0 else self.locks[call.server - 1]
         reply, messages = server.execute_lock(call.request, self.now_s)
         if host.node is not None:
-            host.votes = (*host.votes, LockReplied(call.server, call.round, reply))
+            host.votes = (*host.votes, inputs.LockReplied(call.server, call.round, reply))
         if call.server == 0:
             self._publish(messages)
 
@@ -401,7 +368,7 @@ class Stage:
             message, host.member_messages = _taken(host.member_messages, 0)
         else:
             message, host.record_messages = _taken(host.record_messages, 0)
-        self._feed(host, BroadcastReceived(message, on_members_channel=on_members_channel))
+        self._feed(host, inputs.BroadcastReceived(message, on_members_channel=on_members_channel))
 
     # --- commands: nodes --------------------------------------------------------------------------
 
@@ -434,7 +401,7 @@ class Stage:
         lock = MastershipConfig(self.config.lock_servers, self.config.ttl_s)
         host.node = NodeCore(config, lock, host.disk, host.draws, probing=self.config.probing)
         host.record_messages = (Subscribed(),)
-        self.feed(name, Start())
+        self.feed(name, inputs.Start())
 
     def kill(self, name: str, *, lose_disk: bool = False, lose_requests: bool = False) -> None:
         """Kill the process (SIGKILL). Its requests still arrive unless they are lost, too."""
@@ -443,9 +410,9 @@ class Stage:
         if lose_requests:
             host.asked = ()
         if lose_disk:
-            host.disk, host.disk_lost = PersistedState(), True
+            host.disk, host.disk_lost = effects.PersistedState(), True
 
-    def feed(self, name: str, event: Input) -> None:
+    def feed(self, name: str, event: inputs.Input) -> None:
         """Give a node one input, for example an operator's command."""
         self._feed(self._own(name), event)
         self._do_immediate()
