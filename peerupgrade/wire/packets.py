@@ -112,12 +112,13 @@ def packet_from_bytes(payload: bytes) -> Packet:
     try:
         if len(body) > _SHALLOW_BYTES:
             _check_depth(body)
-        sender, digest, *values, raw = astuple(layout.decode(body))
-        beats = tuple(map(_heartbeat, raw)) if raw else ()
+        values = [*astuple(layout.decode(body))]
+        values[1] = _digest(values[1])
+        values[-1] = tuple(map(_heartbeat, values[-1])) if values[-1] else ()
         if layout.has_record:
-            record, receiver = values
-            return layout.packet(sender, _digest(digest), beats, _record(record), receiver)
-        return layout.packet(sender, _digest(digest), *values, beats)
+            sender, digest, record, receiver, beats = values
+            return layout.packet(sender, digest, beats, _record(record), receiver)
+        return layout.packet(*values)
     # Wrong types, invalid text, huge numbers, deep nesting.
     except (DataError, ValueError, RecursionError, UnpackException) as error:
         reason = str(error) or type(error).__name__
