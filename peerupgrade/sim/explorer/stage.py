@@ -293,10 +293,8 @@ class Stage:
             case effects.Stopped():
                 host.stopped = True
                 host.end_process()
-            case (
-                effects.Emit() | effects.SendPacket() | effects.StopTurnStep()
-            ):  # no gossip here, and no step is stopped
-                pass
+            case effects.Emit() | effects.SendPacket() | effects.StopTurnStep():
+                pass  # no gossip here, and no step is stopped
             case effects.ConvertRecords() | effects.MeasureChecks():
                 raise AssertionError("no program here has a collection or checks")
             case _:
