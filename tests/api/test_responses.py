@@ -4,8 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from peerupgrade.api.responses import cluster_record
 from peerupgrade.api.structs.status import Doctor, Finding, Hold, UpgradeInProgress
 from peerupgrade.core.model import holds
+from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.schemes import parse_version
 
 HOLD = holds.Hold("ann", "closing", 1000)
@@ -28,3 +30,11 @@ def test_a_name_that_one_side_lacks_is_an_error():
         Hold.of(SimpleNamespace(by="ann"))
     with pytest.raises(TypeError, match="author"):
         Hold.of(HOLD, author="ann")
+
+
+def test_a_record_has_its_freezes_and_its_repartition():
+    freeze = holds.Freeze("1970-01-02..1970-01-02", 86_400_000, 172_800_000, "ann", "sales")
+    change = Repartition(1, 4, "ann", "growth", 1000, 7)
+    shown = cluster_record(ClusterRecord("g", freezes=(freeze,), repartition=change))
+    assert shown.freezes[0].ends_at == "1970-01-03T00:00:00.000Z"
+    assert (shown.repartition.to, shown.repartition.moving) == (4, False)
