@@ -45,7 +45,7 @@ def decide_admission(
     if not rule:
         return Admission(rule, MembershipState.SERVING)
     # R31: the versions of a member are always recorded, so it is not refused like a new node.
-    stands_by = is_member or rule in WAITING_RULES  # R25
+    stands_by = is_member or rule in WAITING_RULES  # mutant: R31, R25
     return Admission(rule, MembershipState.STANDBY if stands_by else None)
 
 
@@ -57,9 +57,9 @@ def violated_level_rule(level: int, lowest: int, highest: int) -> str:
         lowest: lowest level that the release speaks.
         highest: highest level that it speaks.
     """
-    if highest < level:
+    if highest < level:  # mutant: R36
         return Rule.LEVEL_TOO_LOW
-    return Rule.LEVEL_TOO_HIGH if lowest > max(LOWEST_LEVEL, level - 1) else ""
+    return Rule.LEVEL_TOO_HIGH if lowest > max(LOWEST_LEVEL, level - 1) else ""  # mutant: R36b
 
 
 def _violated_rule(record: ClusterRecord | None, installed: Version, lowest: Version) -> str:
@@ -67,14 +67,14 @@ def _violated_rule(record: ClusterRecord | None, installed: Version, lowest: Ver
         return Rule.FORMING
     assert record.floor is not None
     assert record.data is not None
-    if installed < record.acting:
+    if installed < record.acting:  # mutant: R4
         return Rule.INSTALLED_BELOW_ACTING
     if installed < record.floor:
         return Rule.INSTALLED_BELOW_FLOOR
     if lowest > record.acting:
         return Rule.LOWEST_ABOVE_ACTING
-    if lowest > record.data:
+    if lowest > record.data:  # mutant: R14
         return Rule.LOWEST_ABOVE_DATA  # R14
-    if record.downgraded_from is not None and installed < record.downgraded_from:
+    if record.downgraded_from is not None and installed < record.downgraded_from:  # mutant: R13d
         return Rule.DOWNGRADE_UNCONFIRMED  # R13
     return ""

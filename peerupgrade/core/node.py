@@ -232,7 +232,7 @@ class NodeCore:
         if not epoch:
             return False
         known = view.record.epoch if view is not None and view.record is not None else 0
-        return known > epoch or (self.master.fenced and self.master.epoch == epoch)
+        return known > epoch or (self.master.fenced and self.master.epoch == epoch)  # mutant: L1
 
     def _dispatch(self, now: float, event: Input) -> list[Effect]:
         match event:
@@ -312,7 +312,7 @@ class NodeCore:
                 return self.membership.details_changed(now, event)
             case InstalledChanged(installed, lowest):
                 known = (self.membership.config.installed, self.membership.config.lowest)
-                probes = self.prober.reset() if known != (installed, lowest) else []  # R33
+                probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i
                 return probes + self.membership.installed_changed(now, event)
             case SetAway(away):
                 if not away and self.membership.is_in_upgrade:
@@ -425,7 +425,7 @@ class NodeCore:
         order = known.record.order if known is not None and known.record is not None else None
         # If the orders differ, a change was missed or the store has lost writes.
         is_other = known is not None and heartbeat.identity not in ("", known.identity)
-        if is_other or (heartbeat.revision, heartbeat.record_epoch) != order:
+        if is_other or (heartbeat.revision, heartbeat.record_epoch) != order:  # mutant: L1b
             effects += self.membership.read_again(now)
         effects += self.membership.save_known_record()
         if self.master.epoch == heartbeat.epoch:

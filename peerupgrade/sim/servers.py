@@ -99,7 +99,7 @@ class SimStore:
         return execute_lock(self.state.lock, request, now_ms, self.state, self.identity)
 
     def _writable(self, now_s: float) -> bool:
-        return not self.full and now_s < self.refuses_writes_from_s
+        return not self.full and now_s < self.refuses_writes_from_s  # mutant: R21
 
     def replicate(self) -> bool:
         """Bring the copy up to date; False if the replica is unreachable."""
@@ -155,7 +155,7 @@ class SimStore:
 
 def _not_durable(request: ServerRequest, reply: Done | Claimed | Imported) -> Reply:
     if isinstance(request, _Promise):
-        return Failed("the replicas have not confirmed it")
+        return Failed("the replicas have not confirmed it")  # mutant: R23
     if isinstance(reply, Imported):
         return Imported(durable=False)
     if isinstance(reply, Claimed):

@@ -149,7 +149,9 @@ async def test_a_scheduled_job_is_waited_for(cluster, program, retried):
 
 
 @pytest.mark.parametrize("when", [{"cron": "0 0 1 * *"}, {"interval": 3600}])
-async def test_a_repeated_schedule_is_waited_for_until_it_is_replaced(cluster, program, caplog, when):
+async def test_a_repeated_schedule_is_waited_for_until_it_is_replaced(
+    cluster, program, caplog, when
+):
     app, source = program("taskiq_app"), Schedules()
     app.backlog._ttl_s = 5
     schedule = getattr(app.send_mail.kicker(), f"schedule_by_{next(iter(when))}")

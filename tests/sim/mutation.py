@@ -1,6 +1,6 @@
 """Runs tests, seeds and explorations against mutants, each in a process of its own.
 
-The module is changed while that process imports it; nothing in the package knows of mutants.
+The module is changed while that process imports it; the package has only its tags.
 `noticed.json` names the test that notices each mutant, so that one test is enough to judge it. When
 that test is renamed or no longer fails, all others are tried, which takes longer. To write the file
 again: python -m tests.sim.mutation
@@ -16,9 +16,9 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
 
-from tests.sim.mutants import MUTANTS, mutated
+from tests.sim.mutants import MUTANTS
+from tests.sim.tags import ROOT, mutated
 
-ROOT = Path(__file__).parents[2]
 _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
 _SCENARIOS = ("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers")
@@ -34,17 +34,17 @@ def processes():
 
 class _Mutator(importlib.abc.MetaPathFinder):
     def __init__(self, mutant):
-        self.mutant = mutant
+        self.mutant, self.module = mutant, mutant.module
 
     def find_spec(self, name, path, target=None):
-        if name != self.mutant.module:
+        if name != self.module:
             return None
         spec = importlib.machinery.PathFinder.find_spec(name, path, target)
         mutant = self.mutant
 
         class Loader(importlib.machinery.SourceFileLoader):
             def get_code(self, fullname):
-                return compile(mutated(mutant, self.get_source(fullname)), self.path, "exec")
+                return compile(mutated(mutant), self.path, "exec")
 
         spec.loader = Loader(name, spec.origin)
         return spec

@@ -47,7 +47,7 @@ class ConversionWatch:
 
     def commit_begins(self, snapshot: Snapshot, *, proves_data: bool) -> None:
         """Note whether the next commit, once durable, proves that the replicas have all data."""
-        self._confirming = _scope_of(snapshot) if proves_data else None
+        self._confirming = _scope_of(snapshot) if proves_data else None  # mutant: R18b
 
     def commit_is_durable(self) -> None:
         """Note that the replicas have confirmed the last commit."""

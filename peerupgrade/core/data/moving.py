@@ -50,6 +50,7 @@ class MoveWatch:
     def moved(self, now: float, reply: Moved) -> None:
         """Note the progress."""
         self._cursors = self._cursors | {part: cursor for part, (cursor, _) in reply.parts.items()}
+        # mutant: R39 emptied
         self._empty |= {part for part, (_, left) in reply.parts.items() if not left}
         pause_s = 0.0 if self.full else (now - self._asked_s) * _PAUSE_SHARE
         self.not_before_s = now + pause_s

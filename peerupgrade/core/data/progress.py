@@ -89,6 +89,7 @@ def _progress(
 ) -> CollectionProgress:
     parts = tuple(sorted(snapshot.parts[name]))
     # An older release cannot know newer formats.
+    # mutant: R13f
     able = [member for member in snapshot.members.values() if member.installed >= version]
     known = {format_ for member in able for format_ in member.collections.get(name, ())}
     target = target_format(known, version)
@@ -135,6 +136,7 @@ def due_steps(snapshot: Snapshot) -> frozenset[Version]:
     }
     known = {step.version for step in snapshot.steps.values() if step.phase == job.phase}
     had = {version for phase, version in record.announced_steps if phase == job.phase} - known
+    # mutant: R13g
     return frozenset(version for version in there | begun | had if job.covers(job.phase, version))
 
 

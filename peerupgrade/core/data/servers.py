@@ -127,6 +127,7 @@ def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> Cluste
         return record
     if known.generation != record.generation:
         return record if record.acting is not None else known
+    # mutant: R39 known
     return max(known, record, key=lambda one: (one.verification, one.layout, one.revision))
 
 
@@ -217,9 +218,9 @@ def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord |
 
 def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
     """Look into the newest layout first, and again if a record has left the earlier one."""
-    layouts = record.layouts
+    layouts = record.layouts  # mutant: R39 first
     found: dict[str, StoredRecord | None] = {}
-    for layout in (*layouts, *layouts[:-1]):
+    for layout in (*layouts, *layouts[:-1]):  # mutant: R39 reads
         parts: dict[Place | None, list[str]] = {}
         for key in request.keys:
             if key not in found:
@@ -260,6 +261,7 @@ def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
     if any(following.values()):
         return Scanned(_cursor(replace(at, cursors=tuple(following.values()))), tuple(found))
     further = [_first_places(at.layout, at.first + _SCANNED_AT_ONCE)]
+    # mutant: R39 scan
     further += [_first_places(one) for one in layouts if one.number > at.layout.number]
     later = next((one for one in further if one.places), None)
     return Scanned(_START if later is None else _cursor(later), tuple(found))
@@ -394,7 +396,7 @@ def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, st
     ]
     copied, outdated = set[tuple[str, str]](), list[Place | None]()
     for ((collection, place), records), reply in zip(copies.items(), replies, strict=True):
-        if isinstance(reply, Imported) and reply.durable:
+        if isinstance(reply, Imported) and reply.durable:  # mutant: R39 removal
             copied |= {(collection, key) for key, _ in records}
         elif isinstance(reply, Stale):
             outdated.append(place)
@@ -519,7 +521,7 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
         return reply
     replies = yield from _renew(record.data_layout.places, request.id)
     missing = [str(one) for one, renewed in enumerate(replies) if not isinstance(renewed, Done)]
-    if missing:
+    if missing:  # mutant: R38 excluded
         return Failed(
             f"{request.id} was excluded, but its late writes may still arrive in the partitions"
             f" {', '.join(missing)}, which do not answer: the master refuses them there as soon as"
@@ -542,6 +544,7 @@ def _commit(request: Commit) -> Dialogue[Reply]:
         replies = yield fences
         if not all(isinstance(one, Done) for one in replies):
             return Failed("a partition has lost its server, or does not answer")
+        # mutant: R38 replicas
         durable = all(isinstance(one, Done) and one.durable for one in replies)
     reply = yield from _ask(None, request)
     return replace(reply, durable=reply.durable and durable) if isinstance(reply, Done) else reply

@@ -176,7 +176,7 @@ class Detector:
 
     def _check_own_delay(self, now: float) -> None:
         """Restart the probe if this node was slow, because answers may have arrived unread."""
-        if self._due_s is None or now <= self._due_s + _LATE * self.interval_s:
+        if self._due_s is None or now <= self._due_s + _LATE * self.interval_s:  # mutant: slow
             return
         self._become_slower()
         late_s = now - self._due_s

@@ -132,7 +132,7 @@ class Gossip:
             asked_s: when the confirmation was requested.
         """
         later, heard_s = self._later_start, self.later_start_heard_s
-        if later is None or heard_s is None or asked_s < heard_s:
+        if later is None or heard_s is None or asked_s < heard_s:  # mutant: later start
             return []
         self._later_start = self.later_start_heard_s = None
         assert self.me is not None
@@ -314,7 +314,7 @@ class Gossip:
                 effects.append(SendPacket(address, Update(self._id, self._digest, record=record)))
         quiet_s = max(self._changed_s + _SPREADING_S, self._exchange_not_before_s)
         settled = now >= quiet_s and not self._queue
-        if settled and theirs.table != self.roster.digest:
+        if settled and theirs.table != self.roster.digest:  # mutant: repair
             self._exchange_not_before_s = now + self.config.interval_s
             effects.append(SendPacket(address, self._table(answer_to=self.config.address)))
         return effects
@@ -369,7 +369,7 @@ class Gossip:
             if self._later_start is None or supersedes(heartbeat, self._later_start):
                 self._later_start, self.later_start_heard_s = heartbeat, now
             return []
-        if heartbeat.incarnation < self.me.incarnation or heartbeat == self.me:
+        if heartbeat.incarnation < self.me.incarnation or heartbeat == self.me:  # mutant: accused
             return []
         is_older, same_number = (
             heartbeat.number < self.me.number,
@@ -537,7 +537,7 @@ def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecor
     record = packet.record if isinstance(packet, Update | Table) else None
     if record is None or known is None or record.generation != known.generation:
         return None
-    return record if is_newer(record, known) else None
+    return record if is_newer(record, known) else None  # mutant: R10g
 
 
 def _assumed(member: Member) -> Heartbeat:

@@ -20,7 +20,7 @@ def supersedes(new: Heartbeat, known: Heartbeat) -> bool:
     A later incarnation or number is newer. With equal numbers, the worse condition counts, until
     the node refutes it with a higher number.
     """
-    return _order(new) > _order(known)
+    return _order(new) > _order(known)  # mutant: heartbeat
 
 
 def _order(heartbeat: Heartbeat) -> tuple[int, int, int]:

@@ -230,7 +230,7 @@ class Mastership:
 
     def must_step_down(self, now: float) -> bool:
         """True if the lock's validity has ended or is about to end."""
-        return self.holding and self._is_expiring(now)
+        return self.holding and self._is_expiring(now)  # mutant: step-down
 
     def hand_over(self, now: float) -> list[Effect]:
         """Resign, and let another node take the next lease."""
@@ -263,7 +263,7 @@ class Mastership:
 
     def _has_quorum(self) -> bool:
         store = self._votes.get(0)
-        if store is None or not store.granted:
+        if store is None or not store.granted:  # mutant: store vote
             return False
         return sum(vote.granted for vote in self._votes.values()) >= quorum(self.servers)
 

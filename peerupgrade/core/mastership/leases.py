@@ -36,7 +36,7 @@ def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | 
         since_ms: the store's clock when this mastership first read it, or after it had jumped.
     """
     record = snapshot.record
-    if record is None or not snapshot.verified:  # R16
+    if record is None or not snapshot.verified:  # mutant: R16e
         return None
     for member, due_ms in _due(snapshot, since_ms):
         if due_ms <= now_ms:
@@ -61,12 +61,12 @@ def exclusion_times_ms(snapshot: Snapshot, since_ms: int) -> list[int]:
 def _due(snapshot: Snapshot, since_ms: int) -> Iterator[tuple[Member, int]]:
     master = snapshot.record.master if snapshot.record is not None else ""
     for member in snapshot.members.values():
-        if (
+        if (  # mutant: R7c
             member.lease_ms
             and member.membership is not MembershipState.AWAY
             and member.id != master
         ):
-            yield member, max(member.lease_until_ms, since_ms + member.lease_ms)
+            yield member, max(member.lease_until_ms, since_ms + member.lease_ms)  # mutant: R7b
 
 
 def with_renewed_lease(snapshot: Snapshot, name: str, lease_until_ms: int) -> Snapshot:

@@ -271,7 +271,7 @@ class Master:
         return effects + self.decide(now)
 
     def _snapshot_read(self, now: float, snapshot: Snapshot) -> list[Effect]:
-        if not self._since_ms or self._has_clock_jumped(now, snapshot):
+        if not self._since_ms or self._has_clock_jumped(now, snapshot):  # mutant: R7d
             self._since_ms = snapshot.now_ms
         self.snapshot, self._read_at_s = self._with_later_changes(snapshot), now
         self.conversion.snapshot_read(snapshot)
@@ -345,6 +345,7 @@ class Master:
         if self.snapshot is not None and record is not None:
             if request.repair or not record.data_layout.is_own_store:  # this renews the fences
                 self._stale = True
+            # mutant: copy
             elif is_newer(record, self.snapshot.record):  # a later one may have arrived already
                 self.snapshot = replace(self.snapshot, record=record)
         return [Emit(EventName.COMMITTED, request.kind), *self.decide(now)]

@@ -33,7 +33,7 @@ class Announcement(Struct, frozen=True):
 
     def is_overdue(self, now_s: float) -> bool:
         """True if the raise takes longer than usual."""
-        return now_s >= self.at_s + _USUAL_S
+        return now_s >= self.at_s + _USUAL_S  # mutant: R19c
 
 
 NO_ANNOUNCEMENT = Announcement(0, 0, 0.0)
@@ -43,7 +43,7 @@ def only_announces_raise(saved: ClusterRecord | None, record: ClusterRecord) -> 
     """True if a newer record differs from the saved one only in the floor of a raise."""
     if saved is None or not record.is_raising or record.level < _LEVEL:
         return False
-    return saved == replace(
+    return saved == replace(  # mutant: R19d
         record,
         revision=saved.revision,
         floor=saved.floor,

@@ -140,6 +140,7 @@ class Prober:
     def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
         """Record the result of a probe; `error` is "" if it succeeded."""
         probing = self.probing
+        # mutant: health late
         if probing is None or self.membership.health is None or call != self._call:
             return []
         self._failures = self._failures + 1 if error else 0
@@ -166,7 +167,7 @@ class Prober:
         self._probe_error = error or self._probe_error
         if self._failures >= probing.failures:
             self._probe_state, self._probe_note = HealthState.UNHEALTHY, error
-        elif failed > probing.failures_tolerated:
+        elif failed > probing.failures_tolerated:  # mutant: R33w
             counted = f"{failed} of its last {len(self._answers)} probes failed"
             self._probe_note = f"it is flapping: {counted}, the last one: {self._probe_error}"
             self._probe_state = HealthState.UNHEALTHY
@@ -185,7 +186,7 @@ class Prober:
             case ProgramState.EXITED:
                 self._exited_after_s = now - began_s if began_s is not None else 0.0
                 self._last_exit = detail
-                self.exits += 1
+                self.exits += 1  # mutant: R33e
                 self.restarts += 1
             case ProgramState.STOPPED:
                 self._last_exit, self.exits = "", 0

@@ -107,6 +107,7 @@ def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
     lowest, installed = config.lowest, config.installed
     if record.acting is None or record.floor is None or record.data is None:
         return rule_text(Rule.FORMING)
+    # mutant: R12
     if installed < record.floor:  # during a raise, the others may act at the floor already
         acts = "is about to act" if record.is_raising else "acts"
         return f"the cluster {acts} at {record.floor}, and it has {installed}"
@@ -129,7 +130,7 @@ def may_run_unconfirmed(
         newest: the newest record that it knows.
     """
     progress = state.turn_progress
-    return (
+    return (  # mutant: R20 release
         not config.has_own_program
         and not config.lease_s
         and state.confirmed == config.installed
@@ -154,8 +155,9 @@ def reason_to_stop(
     if reason:
         return reason
     downgraded_from = record.downgraded_from if record is not None else None
-    if downgraded_from is not None and config.installed < downgraded_from:
+    if downgraded_from is not None and config.installed < downgraded_from:  # mutant: R13e
         return f"not all members have confirmed the downgrade from {downgraded_from} here"
+    # mutant: R20d
     if supports_less:  # R20: the cluster may have been downgraded without this node's knowledge
         return (
             f"it no longer supports versions below {config.lowest}, and must be admitted again"

@@ -140,8 +140,9 @@ class Registration:
         was_serving = self.member_state is MembershipState.SERVING
         serves = reply.membership is MembershipState.SERVING
         self.registered, self.confirmed = True, record.verification
-        self.member_state = MembershipState.AWAY if in_upgrade else reply.membership
+        self.member_state = MembershipState.AWAY if in_upgrade else reply.membership  # mutant: R26v
         self.admit_again = _is_outdated(request, config)
+        # mutant: R32s
         self.refused_at = NO_MARK if serves or self.admit_again else record_mark(reply.view)
         if is_new or not was_serving or not serves:
             acknowledged = reply.acknowledged_revision
@@ -170,7 +171,7 @@ class Registration:
         self.refused_at = record_mark(view)
         if isinstance(request, Admit):
             self.admit_again = _is_outdated(request, config)
-            if self.admit_again:
+            if self.admit_again:  # mutant: R32
                 self.refused_at = NO_MARK
 
     # --- requests ---------------------------------------------------------------------------------
@@ -260,7 +261,7 @@ class Registration:
     def _due_report(self, facts: NodeFacts, record: ClusterRecord) -> Reported:
         """Return what the store should know; it equals the last report if nothing has changed."""
         reported, saved = self.reported, facts.saved.record
-        due = Reported(
+        due = Reported(  # mutant: R31a
             self.member_state,
             facts.config.installed,
             facts.config.lowest,
@@ -276,7 +277,7 @@ class Registration:
         if saved is None:
             return due
         switched = facts.operating is not None and facts.operating == saved.acting
-        settled = switched and not facts.draining
+        settled = switched and not facts.draining  # mutant: R15
         if settled and reported.operating_revision < record.raised_revision:
             due = replace(
                 due,
@@ -306,4 +307,4 @@ def record_mark(view: View) -> RecordMark:
     """Identify the state of a record on one server process."""
     if view.record is None:
         return NO_MARK
-    return (view.record.generation, *view.record.order, view.identity)
+    return (view.record.generation, *view.record.order, view.identity)  # mutant: R25s

@@ -60,9 +60,9 @@ def acknowledged_revision(
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
     if record.repartition is not None:
         due = max(due, record.repartition.revision)
-    if not draining:
+    if not draining:  # mutant: R37 operations
         due = max(due, record.withdrawn_revision)
-    if known is not None and known.revision >= due:
+    if known is not None and known.revision >= due:  # mutant: R36e
         return max(reported.acknowledged_revision, due)
     return reported.acknowledged_revision
 

@@ -233,7 +233,7 @@ class Membership:
         if known is None or newest is None:
             return False
         if self.operation.has_operated:  # the raise that the program was told of
-            return newest.raised_revision == self.operation.raised_revision
+            return newest.raised_revision == self.operation.raised_revision  # mutant: R42
         return known.acting == newest.acting  # an earlier agent has told it, and this one checks
 
     @property
@@ -248,7 +248,7 @@ class Membership:
         known, registration = self.disk.newest.confirmed, self.registration
         if self.state is NodeState.STARTING or self.config.has_own_program:
             return known
-        if self._stop or not registration.registered:
+        if self._stop or not registration.registered:  # mutant: R20 left
             return None
         if registration.member_state is MembershipState.STANDBY:
             return None
@@ -375,7 +375,7 @@ class Membership:
         installed, lowest, before = found.installed, found.lowest, self.config
         scheme = found.scheme or before.scheme
         self.config = replace(before, installed=installed, lowest=lowest, scheme=scheme)
-        if self.config == before and same_text(installed, before.installed):
+        if self.config == before and same_text(installed, before.installed):  # mutant: R35b
             return []
         if self.registration.member_state is MembershipState.AWAY:
             return self.request_next(now)  # R31: report them; R26: it is admitted when it returns
@@ -391,6 +391,7 @@ class Membership:
         )
         if not reason:
             return self.request_next(now)
+        # mutant: R20e
         self.operation.switching = None  # its callbacks belong to the previous software
         return self._suspend(NodeState.SUSPENDED, reason) + self.request_next(now)
 
@@ -413,7 +414,7 @@ class Membership:
     ) -> list[Effect]:
         """Go out of service while software is replaced, or return (R26)."""
         registration, state = self.registration, self.registration.member_state
-        is_standby = registration.registered and state is MembershipState.STANDBY
+        is_standby = registration.registered and state is MembershipState.STANDBY  # mutant: R31l
         if away and (is_standby or state is MembershipState.SERVING):
             registration.member_state = MembershipState.AWAY
             return self._suspend(NodeState.AWAY, reason) + self.request_next(now)
@@ -431,7 +432,7 @@ class Membership:
             return []
         progress = self.disk.newest.turn_progress
         in_turn = progress is not None and not progress.is_over
-        self._stop = leave and not in_turn
+        self._stop = leave and not in_turn  # mutant: R26w
         effects = self._suspend(NodeState.STOPPED, "it is stopping")
         if not self.registration.registered:
             return [*effects, Stopped()]
@@ -444,7 +445,7 @@ class Membership:
 
     def check_lease(self, now: float) -> list[Effect]:
         """Suspend the node once its lease has lapsed (R6)."""
-        if not self.registration.registered or not self.lease.has_lapsed(now):
+        if not self.registration.registered or not self.lease.has_lapsed(now):  # mutant: R6
             return []
         self.registration.end()
         reason = "its lease lapsed before the store confirmed it"
@@ -511,7 +512,7 @@ class Membership:
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
         may_be_on = (None, probation.version if probation is not None else None)
-        return self.operation.draining or self.provisional not in may_be_on
+        return self.operation.draining or self.provisional not in may_be_on  # mutant: R37 disk
 
     # --- replies ----------------------------------------------------------------------------------
 
@@ -572,7 +573,7 @@ class Membership:
         record = self.view.record if self.view else None
         if record is None or record.data is None or self.operating is None:
             return []
-        if (
+        if (  # mutant: R17d
             self.persisted_state.record is not None
             and record.acting_order < self.persisted_state.record.acting_order
         ):
@@ -681,6 +682,7 @@ class Membership:
 
     def _not_member(self, reply: NotMember) -> list[Effect]:
         if not self.registration.registered:
+            # mutant: R9c
             return []  # requested before the lease lapsed; a new admission follows anyway
         self.registration.end()
         tombstone = reply.tombstone
@@ -735,7 +737,7 @@ class Membership:
                 return [self._acknowledge(record)]
             if not self.announcement.is_overdue(self.now_s):
                 return []
-        return self.disk.save(state)
+        return self.disk.save(state)  # mutant: R11
 
     def _acknowledge(self, record: ClusterRecord) -> Effect:
         """Tell the master that this member knows the floor of a raise (R19)."""
@@ -754,7 +756,7 @@ class Membership:
             or self.registration.member_state is not MembershipState.SERVING
         ):
             return state
-        if not record.identity or record.verification != self.registration.confirmed:
+        if not record.identity or record.verification != self.registration.confirmed:  # mutant: R24
             return state
         known = state.record
         if known is not None:
@@ -778,11 +780,11 @@ class Membership:
     def _adopt_acting_version(self) -> list[Effect]:
         """Switch to the acting version of the record on disk, if the node may operate at it."""
         record = self.persisted_state.record
-        if not self._may_operate or record is None or record.acting is None:
+        if not self._may_operate or record is None or record.acting is None:  # mutant: R20
             return []
         if self.operation.switching is not None or self.saving:
             return []
-        if self.registration.admit_again and self.operating is None:
+        if self.registration.admit_again and self.operating is None:  # mutant: R20f
             return []  # R20: it must be admitted first
         reason = incompatibility(self.config, record)
         if reason:

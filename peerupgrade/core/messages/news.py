@@ -40,6 +40,7 @@ def with_acknowledgements(snapshot: Snapshot, news: Sequence[FloorAcknowledged])
         known = members.get(one.id)
         if known is None or known.acknowledged_revision >= record.floor_revision:
             continue
+        # mutant: R19a, R19b
         if known.incarnation == one.incarnation and (one.epoch, one.floor_revision) == floor:
             members[one.id] = replace(known, acknowledged_revision=record.floor_revision)
     return replace(snapshot, members=members)

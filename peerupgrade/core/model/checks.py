@@ -45,7 +45,7 @@ class Sample(Struct, frozen=True):
 def judge(check: Check, samples: Sequence[Sample]) -> tuple[HealthState, str]:
     """Judge the latest samples, and say what they are if they are not good."""
     values = [sample.value for sample in samples if sample.value is not None]
-    if len(values) < check.samples:
+    if len(values) < check.samples:  # mutant: CHECK few
         error = samples[-1].error if samples else ""
         why = f" ({error})" if error else ""
         return (

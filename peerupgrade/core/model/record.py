@@ -179,6 +179,7 @@ class ClusterRecord(Struct, frozen=True):
         """True if no record may be written in this format during a downgrade or a probation."""
         allowed = self.formats_allowed
         barred = self.probation.formats if self.probation is not None else ()
+        # mutant: R37 formats
         return format_ in barred or (allowed is not None and format_ not in allowed)
 
     def freeze_at(self, now_ms: int) -> Freeze | None:
@@ -202,8 +203,8 @@ class ClusterRecord(Struct, frozen=True):
         rollout = self.rollout
         if rollout is None or rollout.task:
             return False
-        has_pause = rollout.pause is not None or rollout.strategy.canary > 0
-        return (
+        has_pause = rollout.pause is not None or rollout.strategy.canary > 0  # mutant: review raise
+        return (  # mutant: R41 held, bake raise, return raise
             has_pause
             or rollout.rollback
             or rollout.downgrade
@@ -230,7 +231,7 @@ class ClusterRecord(Struct, frozen=True):
         An operator can pause the conversion.
         """
         is_due = self.is_settled and self.data != self.acting
-        return is_due and self.pause is None and self.repartition is None
+        return is_due and self.pause is None and self.repartition is None  # mutant: R39 converting
 
     @property
     def is_closed(self) -> bool:
@@ -266,6 +267,7 @@ class ClusterRecord(Struct, frozen=True):
         """The upgrade steps that are due now, if there are any; see `is_job_paused`."""
         if self.acting is None:
             return None
+        # mutant: R37 steps
         if self.is_raising and self.prepared != self.floor and not self.awaits_probation:
             assert self.floor is not None
             return Job(StepPhase.BEFORE, self.acting, self.floor)
@@ -286,6 +288,7 @@ def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:
 
     A newer revision of an older mastership does not count: the store has lost that write (R24).
     """
+    # mutant: R10, R24b
     return than is None or (record.order > than.order and record.epoch >= than.epoch)
 
 

@@ -190,7 +190,7 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
     if first is None or forming_blockers(snapshot, now_ms):
         return None
     # Nobody operates yet, so the level need not rise step by step.
-    level = min(member.highest_level for member in snapshot.members.values())
+    level = min(member.highest_level for member in snapshot.members.values())  # mutant: R36 form
     data = min([first, *stored_formats(snapshot)])
     formed = replace(record, acting=first, floor=first, prepared=first, data=data, level=level)
     return Decision(
@@ -215,9 +215,9 @@ def _continue_downgrade(
             enforce_formats(snapshot, record, target),
             _inputs(snapshot),
         )
-    if snapshot.missing_partitions:  # they may have newer records
+    if snapshot.missing_partitions:  # they may have newer records; mutant: R38 downgrade
         return None
-    if not knowledge.durable:
+    if not knowledge.durable:  # mutant: R27d
         why = "the replicas have not confirmed that newer formats are refused"
         return Decision(DecisionKind.DOWNGRADE_REFUSED, refused, why)
     return Decision(DecisionKind.LOWERED, lower_acting(record, target, now_ms), _inputs(snapshot))
@@ -228,13 +228,13 @@ def _continue_repartition(
 ) -> Decision | None:
     """Take the next step towards another number of partitions (R39)."""
     if record.is_moving:
-        if not knowledge.moved:
+        if not knowledge.moved:  # mutant: R39 complete
             return None
         return Decision(DecisionKind.REPARTITIONED, replace(record, repartition=None))
     if repartition_blockers(snapshot):
         return None
     if not knowledge.durable:
-        return Decision(DecisionKind.REPARTITION_REPEATED, record)
+        return Decision(DecisionKind.REPARTITION_REPEATED, record)  # mutant: R39 durable
     if record.is_closed:
         return Decision(DecisionKind.MOVING, open_layout(record), needs_partitions=True)
     if not may_close_writes(record):
@@ -244,9 +244,10 @@ def _continue_repartition(
 
 def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     """Return the record without what the lost writes may have made untrue."""
+    # mutant: R13v
     if not has_settled(snapshot):  # R13: a member that was cut off during the raise has attached
         record = replace(record, settled_revision=0)
-    if record.probation is not None:  # some members may have missed it
+    if record.probation is not None:  # some members may have missed it; mutant: R37 lost
         record = withdraw_probation(record)
     requested = record.downgrade
     if requested is None:
@@ -278,7 +279,7 @@ def _begin_raise(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Deci
     if is_raise_blocked(snapshot, now_ms):
         return None
     floor = with_announced_steps(replace(record, floor=target), snapshot)
-    return Decision(DecisionKind.FLOOR, floor, _inputs(snapshot))
+    return Decision(DecisionKind.FLOOR, floor, _inputs(snapshot))  # mutant: R27b
 
 
 def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
@@ -296,18 +297,18 @@ def _continue_raise(
     """Continue a raise whose admission floor is set, or withdraw the floor."""
     target, lowest_installed = record.floor, next_acting(snapshot.members.values())
     assert target is not None
-    is_held = any(raise_holds(record, now_ms))
+    is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
     if lowest_installed is None or lowest_installed < target or is_held:
         return _withdraw_floor(snapshot, record)
     if is_raise_blocked(snapshot, now_ms):
         return None
-    if not knowledge.durable:  # R27: no raise before the replicas have the floor
+    if not knowledge.durable:  # R27: no raise before the replicas have the floor; mutant: R27
         return Decision(
             DecisionKind.FLOOR, record, "repeated: the replicas have not confirmed the floor"
         )
     if record.awaits_probation:
         return _continue_probation(snapshot, record, now_ms)
-    if record.job is not None and knowledge.steps:
+    if record.job is not None and knowledge.steps:  # mutant: step first
         if knowledge.steps_done != record.job:
             return None
         return Decision(DecisionKind.PREPARED, replace(record, prepared=target))
@@ -334,7 +335,7 @@ def _continue_probation(snapshot: Snapshot, record: ClusterRecord, now_ms: int) 
     if record.probation is None:
         begun = begin_probation(record, snapshot, now_ms)
         return Decision(DecisionKind.PROBATION, begun, _inputs(snapshot))
-    if now_ms < probation_ends_at_ms(record):
+    if now_ms < probation_ends_at_ms(record):  # mutant: R37 time
         return None
     passed = replace(record, probation=replace(record.probation, is_over=True))
     return Decision(DecisionKind.PROBATION_PASSED, passed, _inputs(snapshot))
@@ -354,6 +355,7 @@ def _after_raise(
             return None
         if knowledge.steps and knowledge.steps_done != record.job:
             return None
+        # mutant: R18
         if not knowledge.durable or (snapshot.collections and not knowledge.data_durable):
             # R18: the data version counts for admission, so the replicas need all data first.
             why = "no older record is left; the replicas confirm it first"
@@ -363,10 +365,11 @@ def _after_raise(
         return Decision(
             DecisionKind.CONVERTED, replace(record, data=record.acting, announced_steps=())
         )
+    # mutant: S16
     if record.upgrade is not None and not record.is_raising and has_settled(snapshot):
         # A member on standby may be older if it joined while the store had lost the raise.
         members = snapshot.members.values()
-        if members and all(member.installed == record.acting for member in members):
+        if members and all(member.installed == record.acting for member in members):  # mutant: S16b
             return Decision(DecisionKind.COMPLETED, _completed(record, now_ms), _inputs(snapshot))
     return None
 

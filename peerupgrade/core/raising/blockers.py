@@ -40,7 +40,7 @@ from peerupgrade.core.reasons.rollout import raise_held
 
 def next_acting(members: Iterable[Member]) -> Version | None:
     """Return the lowest installed version of all members, reachable or not."""
-    return min((member.installed for member in members), default=None)
+    return min((member.installed for member in members), default=None)  # mutant: R5
 
 
 def highest_installed(members: Iterable[Member]) -> Version | None:
@@ -87,7 +87,7 @@ def iterate_raise_blockers(
         yield cluster.no_serving_member(record)
     for member in candidates:
         yield from _member_blockers(member, record, target)
-    yield from _program_blockers(candidates)
+    yield from _program_blockers(candidates)  # mutant: R33
 
 
 def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
@@ -95,9 +95,9 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
     if record.hold is not None and not hold_ended(record, now_ms):
         yield cluster.hold(record)
     freeze = record.freeze_at(now_ms)
-    if freeze is not None:
+    if freeze is not None:  # mutant: S26 raise
         yield cluster.frozen(freeze)
-    if record.rollout_holds_raise:
+    if record.rollout_holds_raise:  # mutant: turn back
         yield raise_held(record)
 
 
@@ -106,9 +106,9 @@ def _member_blockers(
 ) -> list[Blocker]:
     assert record.acting is not None
     found = []
-    if member.membership is MembershipState.AWAY:  # R19, R26
+    if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
         found.append(members.away(member))
-    elif record.is_raising and member.acknowledged_revision < record.floor_revision:  # R19
+    elif record.is_raising and member.acknowledged_revision < record.floor_revision:  # mutant: R19
         found.append(members.not_acknowledged(record, member))
     serves = member.membership is MembershipState.SERVING
     if serves and target is not None and target > record.acting and member.lowest > target:
@@ -150,8 +150,9 @@ def iterate_settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) ->
     for member in candidates:
         if member.membership is not MembershipState.SERVING:
             continue  # it receives the acting version when it is admitted again
-        if member.operating_revision >= record.raised_revision:
+        if member.operating_revision >= record.raised_revision:  # mutant: R13
             continue
+        # mutant: R13w
         if member.operating is None and record.data is not None and member.lowest > record.data:
             continue  # after lost writes, it waits until this record's data has been converted
         reason = members.not_confirmed(record, member)
@@ -186,14 +187,14 @@ def conversion_blockers(
         return []
     if record.repartition is not None:
         return repartition_blockers(snapshot)
-    found = partition_blockers(snapshot)
+    found = partition_blockers(snapshot)  # mutant: R38 missing
     for collection in conversion_progress(snapshot, now_ms):
         if not collection.target:
             found.append(data.no_codec(collection, record))
             continue
         if collection.left:
             found.append(data.records_left(collection, record))
-        elif not collection.view.parked and not audited >= set(collection.parts):
+        elif not collection.view.parked and not audited >= set(collection.parts):  # mutant: R28d
             found.append(data.scan_pending(collection, record))
         found += data.parked(collection)
     return found
@@ -207,7 +208,8 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
         return []
     if record.is_moving:
         return [data.being_moved(change, snapshot.unmoved)]
-    return partition_blockers(snapshot) + [
+    missing = partition_blockers(snapshot)  # mutant: R39 closed
+    return missing + [  # mutant: R39 informed
         members.not_informed(change, member)
         for member in _sorted(snapshot)
         if member.membership is MembershipState.SERVING
@@ -251,7 +253,7 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     for member in _sorted(snapshot) if formats else []:
         if member.lowest > formats[0]:
             found.append(data.too_old(member.id, member.lowest, formats[0]))
-        if member.installed < formats[-1]:
+        if member.installed < formats[-1]:  # mutant: R38 formed
             found.append(data.too_new(member.id, member.installed, formats[-1]))
     return found
 
@@ -288,7 +290,7 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     for member in _sorted(snapshot):
         serves = member.membership is MembershipState.SERVING  # others must be admitted anyway
         attached = member.verification == snapshot.quarantine_until_ms
-        if serves and not attached and not member.has_lease_ended(now_ms):
+        if serves and not attached and not member.has_lease_ended(now_ms):  # mutant: R16b
             found.append(members.not_attached(member, snapshot.unverified_since_ms))
     return found
 

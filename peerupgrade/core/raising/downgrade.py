@@ -241,7 +241,7 @@ def lower_acting(record: ClusterRecord, target: Version, now_ms: int) -> Cluster
     requested = record.downgrade
     assert requested is not None
     assert record.data is not None
-    lowered = replace(
+    lowered = replace(  # mutant: R22d
         record,
         acting=target,
         floor=target,

@@ -16,7 +16,7 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
         RefusedError: the cluster uses a lower level; the hint says how it rises.
     """
     record = snapshot.record
-    if record is None or record.level >= level:
+    if record is None or record.level >= level:  # mutant: R36 gate
         return
     members = snapshot.members.values()
     older = sort_naturally(member.id for member in members if member.highest_level < level)
@@ -36,6 +36,7 @@ def next_level(snapshot: Snapshot) -> int | None:
     member must have the previous level on disk, so the levels in use never differ by more than one.
     """
     record = snapshot.record
+    # mutant: R36c
     if record is None or not _speaks_higher_level(snapshot) or level_laggards(snapshot):
         return None
     return record.level + 1 if _is_idle(record) else None

@@ -34,11 +34,12 @@ def down_and_budget(
     budget = rollout_budget(snapshot)
     rolls_back = is_rolling_back(rollout, member)
     if not rolls_back and not is_unhealthy(member):  # else it is down anyway
-        down |= {member.id for member in unhealthy_members(snapshot)}
-        down |= {member.id for member in drained_members(snapshot)}
+        down |= {member.id for member in unhealthy_members(snapshot)}  # mutant: health down
+        down |= {member.id for member in drained_members(snapshot)}  # mutant: turn down
     if not rolls_back:
         if is_below_acting(record, member):
             down.discard(member.id)  # it is down anyway
+        # mutant: STAGE
         budget = min(budget, canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout))
     return frozenset(down), budget
 
@@ -63,7 +64,7 @@ def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
 
 def has_too_many_failures(rollout: Rollout) -> bool:
     """True if more node upgrades have failed than the strategy allows."""
-    return len(rollout.failed) > rollout.strategy.failures
+    return len(rollout.failed) > rollout.strategy.failures  # mutant: health spent
 
 
 def rollout_budget(snapshot: Snapshot) -> int:
@@ -77,4 +78,5 @@ def rollout_budget(snapshot: Snapshot) -> int:
 def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members may be upgraded before the canary pause."""
     canary = rollout.strategy.canary
+    # mutant: turn first
     return max(0, canary - len(upgraded_members(snapshot))) if canary else len(snapshot.members)

@@ -43,7 +43,7 @@ def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] 
         rollout, turns=turns, pause=None, skipped=tuple(keep), failed=(), rolling_back=()
     )
     left = replace(left, preparing=(), prepare_only=False, on_probation=False)
-    return replace(left, rollback=True, aborted=False)
+    return replace(left, rollback=True, aborted=False)  # mutant: command back
 
 
 def _upgrades(rollout: Rollout, turn: Turn) -> bool:

@@ -379,7 +379,7 @@ def _check_supported(
     if known is None:
         return
     rule = decide_admission(record, version, known, is_member=True).rule
-    if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):
+    if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):  # mutant: turn serve
         message, hint = version_message(rule, record, f"a node with {version}", version, known)
         raise RefusedError(message, rule=rule, hint=hint)
 
@@ -467,7 +467,7 @@ def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple
         if back == rollout:
             raise _already_rolling_back(snapshot, rollout)
         return back, HistoryKind.ROLLED_BACK
-    if rollout.rollback:
+    if rollout.rollback:  # mutant: command abort
         raise _already_rolling_back(snapshot, rollout)
     if rollout.aborted and not (command.now and rollout.turns):
         raise _already_aborted(rollout)
@@ -499,7 +499,7 @@ def _not_restorable(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout)
         if (found := passed_by_raise(record, rollout, [member])) is not None
     }
     others = (member for member in changed if member.id not in behind)
-    if behind and all(has_version_back(rollout, member) for member in others):
+    if behind and all(has_version_back(rollout, member) for member in others):  # mutant: turn risen
         member, earlier = next(iter(behind.values()))
         raise RefusedError(
             f"{member.id} had {earlier}, but the cluster now acts at {record.acting}",

@@ -55,6 +55,7 @@ class Judgement:
         if view is None or not view.verified or view.record is None:
             return self._turn
         # The report that the upgrade has ended must already say that the node is being judged.
+        # mutant: CHECK late
         rollout, progress = view.record.rollout, membership.disk.newest.turn_progress
         if rollout is None or progress is None or progress.state is not TurnState.ENDED:
             return ""

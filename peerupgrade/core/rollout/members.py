@@ -91,7 +91,7 @@ def needs_turn(record: ClusterRecord, rollout: Rollout, member: Member) -> bool:
     if rollout.task:
         return not _is_in(rollout, member.turn_progress)
     if is_rolling_back(rollout, member):
-        if passed_by_raise(record, rollout, [member]) is not None:
+        if passed_by_raise(record, rollout, [member]) is not None:  # mutant: return behind
             return False  # a member has restored a raise that the store had lost
         return not has_version_back(rollout, member)
     if rollout.downgrade:
@@ -105,6 +105,7 @@ def has_version_back(rollout: Rollout, member: Member) -> bool:
     earlier, progress = version_before(rollout, member), member.turn_progress
     if earlier is None or progress is None:
         return True
+    # mutant: R40 all
     return not progress.partly_installed and member.installed.is_same_build(earlier)
 
 
@@ -115,7 +116,7 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
         return ()
     if not (_is_in(rollout, progress) if rollout.task else version_before(rollout, member)):
         return ()
-    return tuple(-number for number in parse_id(progress.turn))
+    return tuple(-number for number in parse_id(progress.turn))  # mutant: turn order
 
 
 def _is_in(rollout: Rollout, progress: TurnProgress | None) -> bool:
@@ -178,6 +179,7 @@ def drained_members(snapshot: Snapshot) -> list[Member]:
 
 def is_drained(member: Member) -> bool:
     """True if the member was drained for an upgrade and has not been undrained since."""
+    # mutant: turn undraining
     return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED
 
 
@@ -210,7 +212,7 @@ def failed_after_upgrade(
 ) -> list[tuple[Member, str]]:
     """List upgraded members that have become unhealthy or unreachable, with the reason."""
     found = []
-    for member in upgraded_members(snapshot):
+    for member in upgraded_members(snapshot):  # mutant: health blame
         health = member.health
         if health is not None and health.state is HealthState.UNHEALTHY:
             how = f"is unhealthy: {health.note}"
@@ -262,6 +264,6 @@ def passed_by_raise(
     assert record.acting is not None
     for member in members:
         earlier = version_before(rollout, member)
-        if earlier is not None and earlier < record.acting:
+        if earlier is not None and earlier < record.acting:  # mutant: health risen
             return member, earlier
     return None

@@ -71,6 +71,7 @@ class NodeUpgrade:
         """Take the next step, if there is one."""
         self._read_turn()
         membership = self.membership
+        # mutant: turn disk
         if not self._is_turn_known or membership.saving or not membership.registered:
             return []
         progress, turn = membership.persisted_state.turn_progress, self._turn
@@ -124,12 +125,13 @@ class NodeUpgrade:
             return False
         if progress.is_restoring or self.running is not None:
             return False
+        # mutant: R40 begun
         return progress.partly_installed or not installed.is_same_build(progress.before)
 
     def _restore(self, progress: TurnProgress) -> list[Effect]:
         """Begin to install what the node had before its upgrade."""
         if progress.step is TurnStep.RETURN:
-            self.membership.registration.withdraw_admission()
+            self.membership.registration.withdraw_admission()  # mutant: R40 late
         restoring = replace(
             progress,
             version=progress.before,
@@ -158,6 +160,7 @@ class NodeUpgrade:
     def _begin_turn(self, now: float, turn: Turn | None, last: TurnProgress | None) -> list[Effect]:
         drained = last if last is not None and last.state is TurnState.DRAINED else None
         if turn is None or (last is not None and last.turn == turn.id):
+            # mutant: turn drained
             return self._undrain(now, drained) if drained is not None else []
         membership, record = self.membership, self.membership.persisted_state.record
         progress = TurnProgress(
@@ -169,7 +172,7 @@ class NodeUpgrade:
             partly_installed=last is not None and last.partly_installed,
             task=turn.task,
         )
-        has_it = self._is_installed(progress) and not progress.partly_installed
+        has_it = self._is_installed(progress) and not progress.partly_installed  # mutant: R40 same
         if turn.abandoned or (has_it and not turn.task):
             if drained is not None:
                 progress = replace(progress, step=drained.step, note=drained.note)
@@ -177,6 +180,7 @@ class NodeUpgrade:
             return self._save(replace(progress, state=state))
         # R17: the turn must be on this disk first, so that this node can restore it in the store.
         known = record.rollout.turn_of(turn.node) if record is not None and record.rollout else None
+        # mutant: R17t
         operates = membership.operating is not None and known is not None and known.id == turn.id
         if not operates and not self._waits_for_software:
             return []
@@ -197,7 +201,7 @@ class NodeUpgrade:
         if last is None or not last.partly_installed or record is None or record.acting is None:
             return installed
         earlier = last.version if last.is_restoring else last.before
-        return earlier if earlier >= record.acting else installed
+        return earlier if earlier >= record.acting else installed  # mutant: R40 half
 
     @property
     def _waits_for_software(self) -> bool:
@@ -213,11 +217,11 @@ class NodeUpgrade:
         if self.membership.operating is None or not is_healthy(self.membership.health):
             return []
         failed = drained.step is TurnStep.UNDRAIN
-        if failed and self._started_here == _attempt_key(drained):
+        if failed and self._started_here == _attempt_key(drained):  # mutant: turn again
             if self._waits_until_s is None:
                 low, high = _UNDRAIN_RETRY_S
                 return self._wait_until(now + min(high, low * 2 ** min(drained.attempt - 1, 10)))
-            if now < self._waits_until_s:
+            if now < self._waits_until_s:  # mutant: turn never again
                 return []
         attempt = drained.attempt + failed
         retried = replace(drained, step=TurnStep.UNDRAIN, attempt=attempt, note="")
@@ -231,7 +235,7 @@ class NodeUpgrade:
     def _continue(self, now: float, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         match progress.step:
             case TurnStep.LEAVE:
-                if self.membership.is_out_of_service:  # R26
+                if self.membership.is_out_of_service:  # mutant: R26t
                     return self._next_step(progress, abandoned=abandoned)
                 return self.membership.set_away(now, True, DRAINED)
             case TurnStep.RETURN:
@@ -244,13 +248,14 @@ class NodeUpgrade:
             if abandoned and progress.step is TurnStep.DRAIN and progress.note:
                 return self._end_wait()
             return self._interrupt_step(progress)
-        if self.preparation.running is not None:
+        if self.preparation.running is not None:  # mutant: R34p
             return []  # R34: it is ended first
-        if progress.is_out_of_service and not self.membership.is_out_of_service:
+        if progress.is_out_of_service and not self.membership.is_out_of_service:  # mutant: R26u
             return []
         begun = self._started_here == _attempt_key(progress)
         if abandoned and not begun and progress.step in (TurnStep.DRAIN, TurnStep.VERIFY):
             return self._return_early(progress)  # interrupted, and no longer needed
+        # mutant: turn check
         self.running, self._ends_wait = TurnStepOrder(progress, check_only=not begun), False
         self._interrupts_seen = self._turn.interrupts if self._turn is not None else 0
         return [RunTurnStep(self.running)]
@@ -265,6 +270,7 @@ class NodeUpgrade:
     def _interrupt_step(self, progress: TurnProgress) -> list[Effect]:
         """Interrupt the running step if an operator has asked for it since the step began."""
         turn = self._turn
+        # mutant: command now
         if turn is None or turn.id != progress.turn or turn.interrupts <= self._interrupts_seen:
             return []
         if turn.abandoned and not progress.is_abandoned(turn):
@@ -296,7 +302,7 @@ class NodeUpgrade:
     def _await_health(self, now: float, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         """Wait until the program is healthy before the node is undrained."""
         health, wait_s = self.membership.health, self.prober.wait_s
-        if health is None or wait_s is None or is_healthy(health):
+        if health is None or wait_s is None or is_healthy(health):  # mutant: health back
             return self._next_step(progress, abandoned=False)
         note = self._health_problem(now, health)
         if abandoned and health.state is HealthState.UNHEALTHY:
@@ -343,7 +349,7 @@ class NodeUpgrade:
             EventName.STEP,
             f"{progress.step} {outcome}" + (f": {progress.note}" if progress.note else ""),
         )
-        match outcome:
+        match outcome:  # mutant: turn abandoned
             case StepOutcome.DONE:
                 return [event, *self._step_done(progress)]
             case StepOutcome.NOT_DONE if (
@@ -370,6 +376,7 @@ class NodeUpgrade:
     def _next_step(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         if progress.step is TurnStep.UNDRAIN:
             return self._save(replace(progress, state=TurnState.ENDED))
+        # mutant: turn both
         if abandoned and progress.step not in (TurnStep.INSTALL, *_AFTER_INSTALL):
             return self._return_early(progress)
         step = _STEPS[_STEPS.index(progress.step) + 1]
@@ -384,6 +391,7 @@ class NodeUpgrade:
             return self._next_step(progress, abandoned=False)
         if over or progress.step is TurnStep.UNDRAIN:
             return self._save(replace(progress, state=TurnState.DRAINED))
+        # mutant: turn half
         newer = progress.step is TurnStep.INSTALL and self._is_installed(progress)
         step = TurnStep.RESTART if newer else TurnStep.RETURN
         return self._save(replace(progress, step=step, state=TurnState.RUNNING))

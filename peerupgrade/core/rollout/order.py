@@ -39,7 +39,7 @@ def next_members(
         return []
     first, one_zone = candidates[0], record.rollout.strategy.one_zone
     known, budget = down_and_budget(snapshot, first, unreachable)
-    if len(known) >= budget:
+    if len(known) >= budget:  # mutant: R29v
         return []
     found, down = [first], {*known, first.id}
     for member in () if _is_alone(record, first) else candidates[1:]:
@@ -91,10 +91,10 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
         return []
     assert record.floor is not None
     rollout, floor, pending = record.rollout, record.floor, pending_members(snapshot)
-    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not any(
+    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not any(  # mutant: S25
         is_available(record, member, unreachable) for member in unprepared_members(rollout, pending)
     )
-    up = [
+    up = [  # mutant: R37 turn
         member
         for member in pending
         if is_available(record, member, unreachable)
@@ -106,7 +106,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
         )
     ]
     up.sort(key=lambda member: not (is_rolling_back(rollout, member) or _is_first(member)))
-    return [] if up and rollout.turns and _is_alone(record, up[0]) else up
+    return [] if up and rollout.turns and _is_alone(record, up[0]) else up  # mutant: turn last
 
 
 def _is_first(member: Member) -> bool:
@@ -117,6 +117,7 @@ def _is_first(member: Member) -> bool:
 def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool:
     """True if the program is healthy or does not recover, or the member is on standby."""
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
+    # mutant: health before
     return is_healthy(member.health) or does_not_recover or is_below_acting(record, member)
 
 
@@ -131,8 +132,9 @@ def _may_upgrade_now(snapshot: Snapshot, now_ms: int) -> bool:
     rollout = record.rollout
     if rollout.prepare_only or rollout.pause is not None or has_too_many_failures(rollout):
         return False
-    if rollout.downgrade and record.downgraded_from is not None:
+    if rollout.downgrade and record.downgraded_from is not None:  # mutant: R41
         return False  # R41: an older release could not return to service yet
+    # mutant: turn soak, turn unhealthy
     waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))
     return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
 
@@ -143,7 +145,7 @@ def _may_roll_back(rollout: Rollout, member: Member) -> bool:
 
 
 def _fits_zone(snapshot: Snapshot, rollout: Rollout, member: Member) -> bool:
-    if not rollout.strategy.one_zone:
+    if not rollout.strategy.one_zone:  # mutant: turn zone
         return True
     down = (snapshot.members.get(turn.node) for turn in rollout.turns)
     return all(other is None or other.zone == member.zone for other in down)
@@ -152,7 +154,7 @@ def _fits_zone(snapshot: Snapshot, rollout: Rollout, member: Member) -> bool:
 def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()) -> bool:
     """True if the master itself is next and another member can take over mastership."""
     record, members = snapshot.record, next_members(snapshot, now_ms, unreachable)
-    if record is None or not members or not snapshot.verified:
+    if record is None or not members or not snapshot.verified:  # mutant: turn handover
         return False
     return members[0].id == record.master and any(
         other.id not in unreachable and not is_down(record, other)

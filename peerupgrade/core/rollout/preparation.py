@@ -30,8 +30,9 @@ def has_prepared(rollout: Rollout, member: Member) -> bool:
     last = member.preparation
     if not member.prepares:
         return True
-    if last is None or last.state is not TurnState.ENDED:
+    if last is None or last.state is not TurnState.ENDED:  # mutant: S25f
         return False
+    # mutant: S25o
     return parse_id(last.turn) > parse_id(rollout.id) and last.version == rollout.version
 
 
@@ -48,7 +49,7 @@ def unprepared_members(rollout: Rollout, pending: Iterable[Member]) -> list[Memb
 
 def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
     """True if the member is up, or on standby because it needs the upgrade."""
-    up = not is_down(record, member) or is_below_acting(record, member)
+    up = not is_down(record, member) or is_below_acting(record, member)  # mutant: R31t
     return up and member.id not in unreachable
 
 

@@ -67,7 +67,7 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
     if not slot.rollout_id:
         return None
     member = snapshot.members.get(slot.id)
-    if turn is not None and not is_over(member, turn):
+    if turn is not None and not is_over(member, turn):  # mutant: R29t
         return None
     if member is None:
         return ReturnSlot(slot.id, slot.by, SlotOutcome.GONE)

@@ -15,11 +15,11 @@ _RECOVERY_MS = 10_000
 
 def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int:
     """Return when nodes may be taken down next; `now_ms` if they may be now, or for a rollback."""
-    if rollout.rollback:
+    if rollout.rollback:  # mutant: turn window
         return now_ms
     strategy = rollout.strategy
     opens_ms = opens_at_ms(strategy.windows, max(now_ms, moment_ms(strategy.not_before)))
-    while freeze := record.freeze_at(opens_ms):
+    while freeze := record.freeze_at(opens_ms):  # mutant: S26 turn
         opens_ms = opens_at_ms(strategy.windows, freeze.ends_at_ms)
     return opens_ms
 
@@ -74,8 +74,8 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """
     until_ms = bakes_until_ms(snapshot)
     if until_ms:
-        return now_ms < until_ms or bool(unhealthy_members(snapshot))
-    return any(
+        return now_ms < until_ms or bool(unhealthy_members(snapshot))  # mutant: bake end
+    return any(  # mutant: CHECK end
         member.health is not None and member.health.required and not is_healthy(member.health)
         for member in upgraded_members(snapshot)
     )

@@ -79,10 +79,11 @@ def _is_finished(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> bool:
     if rollout.prepare_only:
         unprepared = unprepared_members(rollout, pending_members(snapshot))
         return rollout.pause is None and not unprepared
+    # mutant: review end
     if pending_members(snapshot) or (rollout.pause is not None and not rollout.rollback):
         return False
     if rollout.rollback:
-        return not members_not_back(snapshot)
+        return not members_not_back(snapshot)  # mutant: R40 serve
     if failed_after_upgrade(snapshot):
         return False
     if rollout.on_probation:
@@ -124,7 +125,7 @@ def rollout_step(
     assert record.acting is not None
     handled = _handle_worsened(snapshot, now_ms, failed)
     handled = handled or _prepare(snapshot, rollout, now_ms, unreachable)
-    if handled is not None:
+    if handled is not None:  # mutant: health after
         return handled
     over = _end_turns(snapshot, rollout, now_ms)
     if over is not None:
@@ -132,11 +133,11 @@ def rollout_step(
     for turn in rollout.turns:
         member = snapshot.members.get(turn.node)
         installs = installs_version(turn, member)
-        if installs is not None and installs < record.acting:
+        if installs is not None and installs < record.acting:  # mutant: return given
             kept = replace_turn(rollout, abandon_turn(turn))
             why = f"{turn.node} keeps its version: the cluster now acts at {record.acting}"
             return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, kept, why)
-        if is_stopped(turn_progress(member, turn), turn):
+        if is_stopped(turn_progress(member, turn), turn):  # mutant: turn fail
             step = _handle_failure(snapshot, rollout, turn, now_ms)
             if step is not None:
                 return step
@@ -148,7 +149,7 @@ def rollout_step(
     if finished is not None:
         return finished
     # R29: the slot must be acknowledged before the turn is given.
-    members = [
+    members = [  # mutant: R29s
         member
         for member in next_members(snapshot, now_ms, unreachable)
         if member.id in acknowledged and has_slot(snapshot, member.id)
@@ -192,7 +193,7 @@ def _end_turns(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
     """Remove the turns that are over; estimates are based on those that needed no operator."""
     members, record = snapshot.members, snapshot.record
     assert record is not None
-    over = [
+    over = [  # mutant: R29u
         turn
         for turn in rollout.turns
         if is_over(members.get(turn.node), turn) and not has_slot(snapshot, turn.node)
@@ -226,6 +227,7 @@ def _handle_failure(
         if rollback is not None:
             return rollback
     is_left_out = turn.node in rollout.failed  # and even its earlier version cannot be installed
+    # mutant: turn budget
     if forward and (is_left_out or len(rollout.failed) < rollout.strategy.failures):
         half = progress is not None and progress.partly_installed
         left = _leave_out(snapshot, rollout, turn.node, restores=half and not is_left_out)
@@ -242,7 +244,7 @@ def _handle_worsened(snapshot: Snapshot, now_ms: int, failed: Collection[str]) -
     assert record is not None
     rollout = record.rollout
     assert rollout is not None
-    found = [
+    found = [  # mutant: turn moment
         (member, why)
         for member, why in failed_after_upgrade(snapshot, failed)
         if member.id in failed or rollout.on_probation or now_ms >= recovers_until_ms(member)
@@ -308,6 +310,7 @@ def _end_stage(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
     """Begin the next stage, or pause before it if the strategy has no time for this one."""
     stage, record = completed_stage(snapshot, rollout), snapshot.record
     assert record is not None
+    # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):
         return None
     following, have = begin_next_stage(snapshot, rollout), len(upgraded_members(snapshot))
@@ -358,7 +361,7 @@ def _begin_probation(
 def _end_rollout(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision:
     record = snapshot.record
     assert record is not None
-    if rollout.downgrade and record.hold is None and has_raise_ahead(snapshot):
+    if rollout.downgrade and record.hold is None and has_raise_ahead(snapshot):  # mutant: R41 end
         why = f"{rollout.title} has ended before any node had {rollout.version}"
         record = replace(record, hold=Hold(rollout.by, why, now_ms))
     end = EndedRollout(

@@ -71,16 +71,17 @@ def init(tx: Transaction, request: Init) -> Reply:
 def admit(tx: Transaction, request: Admit) -> Reply:
     """Check the versions, register the node and return the record, in one step (R4)."""
     state, record = tx.state, tx.state.record
-    if record is None or record.identity != tx.identity:
+    if record is None or record.identity != tx.identity:  # mutant: R16c
         return Unverified(tx.view)
     if request.generation not in ("", record.generation):
         return Refused(Rule.OTHER_GENERATION, tx.view)
-    if not are_compatible(request.scheme, record.scheme):  # R35
+    if not are_compatible(request.scheme, record.scheme):  # mutant: R35
         return Refused(Rule.OTHER_SCHEME, tx.view)
     level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
     if level_rule:
         return Refused(level_rule, tx.view)
     known = state.members.get(request.id)
+    # mutant: name
     if known is not None and known.token not in (request.token, *request.earlier_tokens):
         return Refused(Rule.NAME_TAKEN, tx.view, other=known)
     if known is not None and known.token == request.token and request.number <= known.number:
@@ -119,7 +120,7 @@ def _admitted_member(
         again and known is not None and known.membership is member_state is MembershipState.SERVING
     )
     acknowledged_revision = state.record.revision
-    if again and known is not None and known.operating is not None:
+    if again and known is not None and known.operating is not None:  # mutant: R37 again
         acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
     return Member(
         id=request.id,
@@ -162,11 +163,11 @@ def report(tx: Transaction, request: Report) -> Reply:
     if request.generation != record.generation:
         return Refused(Rule.OTHER_GENERATION, tx.view)
     known = tx.state.members.get(request.id)
-    if known is None or known.incarnation != request.incarnation:  # R9
+    if known is None or known.incarnation != request.incarnation:  # mutant: R9
         return NotMember(tx.view, tx.state.excluded.get(request.id))
-    if request.number <= known.number:  # it arrives late
+    if request.number <= known.number:  # it arrives late; mutant: late
         return Conflict(tx.view)
-    member = replace(
+    member = replace(  # mutant: R31r, R31s
         known,
         number=request.number,
         installed=request.installed,
@@ -230,7 +231,7 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     known = state.members.get(request.id)
     if known is None:
         return NotMember(tx.view, state.excluded.get(request.id))
-    if known.incarnation != request.incarnation:  # R2: it came back meanwhile
+    if known.incarnation != request.incarnation:  # R2: it came back meanwhile; mutant: R2b
         return Conflict(tx.view)
     rule = "" if request.confirm_stopped else _exclusion_rule(tx, known, request)
     if rule:
@@ -260,8 +261,8 @@ def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
     """Return the rule that forbids an exclusion without confirmation; "" if none does."""
     if known.lease_ms == 0:
         return Rule.MAY_BE_ALIVE
-    if request.token and known.lease_until_ms != request.lease_until_ms:  # R2
+    if request.token and known.lease_until_ms != request.lease_until_ms:  # mutant: R2e
         return Rule.LEASE_RUNS
-    if tx.now_ms < known.lease_until_ms:  # R7
+    if tx.now_ms < known.lease_until_ms:  # mutant: R7
         return Rule.LEASE_RUNS
     return ""

@@ -45,7 +45,7 @@ def convert(tx: Transaction, request: Convert) -> Reply:
         return refused
     record = tx.state.record
     assert record is not None
-    if not record.is_converting or record.identity != tx.identity:  # R13, R16
+    if not record.is_converting or record.identity != tx.identity:  # R13, R16; mutant: R28b
         return NothingToConvert()
     collection = tx.state.collections.get(request.collection)
     if collection is None:
@@ -86,6 +86,7 @@ def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int)
 def _unchanged_record(collection: CollectionState, result: Conversion) -> StoredRecord | None:
     """Return the record if it has not changed since it was read."""
     record = collection.records.get(result.key)
+    # mutant: R28
     same = record is not None and (record.format, record.stamp) == (result.format, result.stamp)
     return record if same else None
 
@@ -141,7 +142,7 @@ def _next_share(
         and key not in collection.parked
         and not is_expired(tx, record)
     )
-    collection.checkpoint = replace(
+    collection.checkpoint = replace(  # mutant: R28c
         checkpoint,
         older=checkpoint.older or bool(share),
         converter=request.origin.id,
@@ -176,7 +177,7 @@ def audit(tx: Transaction, request: Audit) -> Reply:
     ]
     for format_ in set(older) - set(collection.counts):
         collection.count(format_, older.count(format_))
-    if not record.is_settled:  # R13: older records could still appear behind the scan
+    if not record.is_settled:  # R13: older records could still appear behind the scan; mutant: R13a
         return Audited(False, len(older))
     collection.audit = (
         now if older else replace(checkpoint, cursor=next_cursor, ended=next_cursor == "0")
@@ -189,7 +190,7 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # R16
         return Unverified(tx.view)
-    if record.repartition is not None:  # R39
+    if record.repartition is not None:  # mutant: R39 resolved
         return Conflict(tx.view)
     collection = tx.state.collections.get(request.collection, CollectionState())
     keys = [key for key in collection.parked if request.key in ("", key)]

@@ -38,20 +38,20 @@ from peerupgrade.core.store.state import DELETED, CollectionState, Transaction
 
 PURGED_MAX = 20  # expired records that one request removes, unless it says otherwise
 # No stamp of an earlier layout is used again. write.lua also skips those of lost writes.
-_STAMPS_PER_LAYOUT = 2**40
+_STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
 
 
 def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
     """Refuse a writer that is no longer a member, or whose acting version is outdated (R8)."""
     record, is_partition = tx.state.record, tx.state.writers is not None
-    if is_partition and (record is None or record.identity != tx.identity):  # R38
+    if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38
         return Stale("fence")
     if record is None or record.generation != origin.generation:
         return Stale("member")
     incarnation = tx.state.incarnation_of(origin.id)
-    if not incarnation or incarnation != origin.incarnation:
+    if not incarnation or incarnation != origin.incarnation:  # mutant: R8b
         return Stale("member")
-    if record.raised_revision != origin.raised_revision:
+    if record.raised_revision != origin.raised_revision:  # mutant: R8
         return Stale("acting")
     return None
 
@@ -63,7 +63,7 @@ def is_expired(tx: Transaction, record: StoredRecord) -> bool:
 
 def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) -> None:
     """Remove some of the expired records, the oldest first."""
-    if tx.receives_records:
+    if tx.receives_records:  # mutant: R39 expired
         return
     due = sorted(
         (record.expires_at_ms, key)
@@ -79,14 +79,15 @@ def write(tx: Transaction, request: Write) -> Reply:
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
-    if tx.layout != request.layout:  # R39
+    if tx.layout != request.layout:  # mutant: R39 layout
         return Stale("layout")
-    if _writes_forbidden_format(tx, request):
+    if _writes_forbidden_format(tx, request):  # mutant: R8d
         return Stale("acting")
     collection = tx.state.collections.get(request.collection, CollectionState())
     purge(tx, collection, max(PURGED_MAX, 2 * len(request.changes)))  # more than it adds
     for index, change in enumerate(request.changes):
         known = collection.records.get(change.key)
+        # mutant: R39 expected
         if known is None and change.expect is not None and tx.receives_records:
             return Unmoved(index)
         stamp = known.stamp if known is not None and not is_expired(tx, known) else 0
@@ -110,7 +111,7 @@ def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
 def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
     if isinstance(change, Delete):
         collection.drop(change.key)
-        if tx.receives_records:
+        if tx.receives_records:  # mutant: R39 deleted
             collection.records[change.key] = DELETED
         return 0
     collection.last_stamp = max(collection.last_stamp, tx.layout * _STAMPS_PER_LAYOUT) + 1

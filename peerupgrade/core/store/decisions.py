@@ -57,7 +57,7 @@ def write_command(
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
-    if request.revision != record.revision:  # R2
+    if request.revision != record.revision:  # mutant: R2t
         return Conflict(tx.view)
     if isinstance(request, SetRollout):
         new = replace(record, rollout=request.rollout)
@@ -116,6 +116,7 @@ def commit(tx: Transaction, request: Commit) -> Reply:
     elif record.identity != tx.identity:
         return Unverified(tx.view)
     # R2: nothing that the decision was made from may have changed.
+    # mutant: R2
     if (request.revision, request.members_revision) != (record.revision, state.members_revision):
         return Conflict(tx.view)
     new = request.record
@@ -128,7 +129,7 @@ def commit(tx: Transaction, request: Commit) -> Reply:
         new, revision=revision, epoch=record.epoch, identity=tx.identity, verification=verification
     )
     new = replace(new, scheme=record.scheme)  # a node may have extended the version list
-    if new.acting != record.acting:
+    if new.acting != record.acting:  # mutant: R8e
         new = replace(new, raised_revision=revision, raised_at_ms=tx.now_ms)
     if new.level != record.level:
         new = replace(new, level_revision=revision)
@@ -141,19 +142,19 @@ def commit(tx: Transaction, request: Commit) -> Reply:
 def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -> str:
     """Return the rule that forbids this change of the acting version; "" if none does."""
     downgrades = new.downgrades != record.downgrades
-    if new.acting_order < record.acting_order:  # R3
+    if new.acting_order < record.acting_order:  # mutant: R3
         return Rule.ACTING_LOWER
-    if new.level < record.level:  # R36
+    if new.level < record.level:  # mutant: R36d
         return Rule.LEVEL_LOWER
-    if downgrades and not _is_requested_downgrade(record, new):
+    if downgrades and not _is_requested_downgrade(record, new):  # mutant: R3d
         return Rule.NO_DOWNGRADE
     rises = record.acting is not None and new.acting != record.acting and not downgrades
-    if rises and record.hold is not None:  # R22
+    if rises and record.hold is not None:  # mutant: R22
         return Rule.HELD
-    if rises and (record.rollout_holds_raise or record.awaits_probation):
+    if rises and (record.rollout_holds_raise or record.awaits_probation):  # mutant: bake store
         return Rule.HELD_BY_ROLLOUT
     allowed = record.formats_allowed if downgrades else new.formats_allowed
-    if allowed is not None and not _has_only_formats(tx, allowed):
+    if allowed is not None and not _has_only_formats(tx, allowed):  # mutant: R2d
         return Rule.NEWER_RECORDS
     return ""
 

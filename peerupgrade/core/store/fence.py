@@ -31,25 +31,26 @@ def read_member(tx: Transaction, request: ReadMember) -> MemberRead:
 def fence(tx: Transaction, request: Fence) -> Reply:
     """Renew the fence of a partition."""
     state, known, record = tx.state, tx.state.record, request.record
-    if request.identity != tx.identity:
+    if request.identity != tx.identity:  # mutant: R38 failover
         return Unverified(tx.view)
+    # mutant: R38 forgets
     if state.writers is None or known is None or known.identity != tx.identity:
         known, state.writers = None, {}
-    if known is None or _order(known) < _order(record):
+    if known is None or _order(known) < _order(record):  # mutant: R38 late record
         known = state.record = replace(record, identity=tx.identity)
-        state.writers = {
+        state.writers = {  # mutant: R38 missed exclusion
             name: one for name, one in state.writers.items() if one.as_of >= known.exclusion
         }
     if not request.writer:
         return Done(tx.view)
     writer = KnownWriter(request.incarnation, (record.era, request.members_revision))
-    if writer.as_of < known.exclusion:
+    if writer.as_of < known.exclusion:  # mutant: R38 excluded since
         return Conflict(tx.view)  # it may be the one that was excluded since it was read
     before = state.writers.get(request.writer)
-    if before is None or before.as_of < writer.as_of:
+    if before is None or before.as_of < writer.as_of:  # mutant: R38 late writer
         state.writers[request.writer] = writer
     return Done(tx.view)
 
 
 def _order(record: ClusterRecord) -> tuple[int, int, int]:
-    return (record.era, *record.order)
+    return (record.era, *record.order)  # mutant: R38 verified

@@ -17,11 +17,11 @@ def import_records(tx: Transaction, request: Import) -> Reply:
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # R38
         return Stale("fence")
-    if not tx.receives_records or tx.layout != request.layout:
+    if not tx.receives_records or tx.layout != request.layout:  # mutant: R39 ended
         return Stale("layout")
     collection = tx.state.collections.setdefault(request.collection, CollectionState())
     for key, stored in request.records:
-        if key not in collection.records:
+        if key not in collection.records:  # mutant: R39 late
             collection.store(key, stored or DELETED)
     return Imported()
 

@@ -58,6 +58,7 @@ def _would_leave_members_behind(
 ) -> bool:
     """True if a member lacks the persisted acting version or level, but not the current one."""
     acting, members = persisted.acting, tx.state.members.values()
+    # mutant: R36f
     if any(record.level <= member.highest_level < persisted.level for member in members):
         return True
     return acting is not None and any(
@@ -78,7 +79,7 @@ def _attach_refusal(tx: Transaction, member: Member, known: Member | None) -> Re
             return Conflict(tx.view)
     elif known is not None and known.incarnation > member.incarnation:
         return Refused(Rule.NAME_TAKEN, tx.view, other=known)
-    if tombstone is not None and _is_excluded(member, tombstone):  # S8
+    if tombstone is not None and _is_excluded(member, tombstone):  # mutant: S8
         return Refused(Rule.EXCLUDED, tx.view, tombstone=tombstone)
     return None
 
@@ -139,7 +140,7 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
     """Merge the persisted record without lowering anything (R17)."""
     record = tx.state.record
     assert record is not None
-    if not is_ahead(persisted, record) and persisted.epoch <= record.epoch:
+    if not is_ahead(persisted, record) and persisted.epoch <= record.epoch:  # mutant: R17
         return
     newest, other = record, persisted
     if (persisted.downgrades, persisted.revision) > (record.downgrades, record.revision):

@@ -25,7 +25,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
         return untrusted
     state, record = tx.state, tx.state.record
     assert record is not None
-    if request.token and request.revision != record.revision:  # R2
+    if request.token and request.revision != record.revision:  # mutant: R2s
         return Conflict(tx.view)
     for node_id in request.ids:
         member, held = state.members.get(node_id), state.slots.get(node_id)
@@ -34,11 +34,11 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
         if held is None and member is None:
             return NotMember(tx.view)
     missing = [node_id for node_id in request.ids if node_id not in state.slots]
-    if missing and len(_down_members(tx) | set(missing)) > request.budget:
+    if missing and len(_down_members(tx) | set(missing)) > request.budget:  # mutant: R29b
         return Refused(Rule.BUDGET_SPENT, tx.view, other=state.members[missing[0]])
     # An operator's tool starts over, so earlier reports prove nothing from now on. A rollout relies
     # on the reported progress of the upgrade instead.
-    for node_id in missing if request.token else request.ids:
+    for node_id in missing if request.token else request.ids:  # mutant: R29c
         known = state.members.get(node_id)
         if known is not None:
             away = known.membership is MembershipState.AWAY
@@ -58,7 +58,7 @@ def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
         slot, member = state.slots.get(node_id), state.members.get(node_id)
         if slot is None:
             return Refused(Rule.NO_SLOT, tx.view)
-        if not _may_be_returned(tx, slot, member, request):
+        if not _may_be_returned(tx, slot, member, request):  # mutant: R29
             return Refused(Rule.SLOT_IN_USE, tx.view, other=member)
     for node_id in request.ids:
         del state.slots[node_id]
@@ -74,10 +74,12 @@ def _may_be_returned(
     if member is None:
         return outcome is SlotOutcome.GONE
     assert tx.state.record is not None
+    # mutant: R31u
     if member.membership is MembershipState.STANDBY and outcome is SlotOutcome.UNUSED:
         return True  # it counts as down even without the slot
     is_up = is_healthy(member.health) or bool(request.token)  # a rollout looks at that itself
     was_down = (slot.was_away and is_up) or member.incarnation != slot.incarnation
+    # mutant: R29a
     return not is_down(tx.state.record, member) and (was_down or outcome is SlotOutcome.UNUSED)
 
 

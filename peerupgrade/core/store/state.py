@@ -238,14 +238,15 @@ class Transaction:
         record = self.state.record
         if self.state.writers is not None:  # a partition does not know the tokens of masters
             return record is None or epoch < record.epoch
+        # mutant: R1
         return record is None or epoch != record.epoch or token != self.state.master_token
 
     def untrusted_reply(self, request: TakeSlot | ReturnSlot | Exclude) -> Reply | None:
         """Return the refusal if the store is unverified or a superseded master asks."""
         record = self.state.record
-        if record is None or record.identity != self.identity:
+        if record is None or record.identity != self.identity:  # mutant: R16f
             return Unverified(self.view)  # R16
-        if request.token and self.is_fenced(request.epoch, request.token):  # R1
+        if request.token and self.is_fenced(request.epoch, request.token):  # mutant: R1t
             return Fenced(self.view)
         return None
 
@@ -253,7 +254,7 @@ class Transaction:
     def is_quarantined(self) -> bool:
         """True until the quarantine of this server process has ended."""
         began = self.state.unverified_identity == self.identity
-        return not began or self.now_ms < self.state.quarantine_until_ms
+        return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
 
     def write(self, record: ClusterRecord, kind: str, by: str, inputs: str = "") -> None:
         """Write the record, add it to the history and broadcast it."""
@@ -290,6 +291,7 @@ class Transaction:
         known = self.state.members.get(member.id)
         self.state.members[member.id] = member
         slot = self.state.slots.get(member.id)
+        # mutant: R29w
         if slot is not None and (_went_down(member, slot) or _has_restarted(known, member)):
             self.state.slots[member.id] = replace(slot, was_away=True)
         self._member_changed(member.id, member)
@@ -333,7 +335,8 @@ class Transaction:
         """Stop admissions and raises until a master has verified the store (R16)."""
         state = self.state
         assert state.record is not None
-        epoch = self.skip_forgotten_numbers(state.record.epoch, state.record)
+        epoch = self.skip_forgotten_numbers(state.record.epoch, state.record)  # mutant: R30
+        # mutant: R30b
         state.incarnations = self.skip_forgotten_numbers(state.incarnations, state.record)
         state.record = replace(state.record, identity="", epoch=epoch)
         state.unverified_identity, state.unverified_since_ms = self.identity, self.now_ms

@@ -20,7 +20,7 @@ from peerupgrade.core.store.state import Transaction
 def save_step(tx: Transaction, request: SaveStep) -> Reply:
     """Save the progress that a master reports."""
     state, record = tx.state, tx.state.record
-    if record is None or tx.is_fenced(request.epoch, request.token):  # R1
+    if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
         return Fenced(tx.view)
     if record.identity != tx.identity:  # R16
         return Unverified(tx.view)
@@ -39,12 +39,12 @@ def save_step(tx: Transaction, request: SaveStep) -> Reply:
     )
     known = state.steps.get(saved.key)
     due = record.job is not None and record.job.covers(request.phase, request.version)
-    if not due or record.is_job_paused:  # R13
+    if not due or record.is_job_paused:  # mutant: R13s
         return Refused(Rule.STEP_NOT_DUE, tx.view)
     if known is not None:
-        if known.finished:
+        if known.finished:  # mutant: step once
             return Refused(Rule.STEP_FINISHED, tx.view)
-        if request.number <= known.number:  # it arrives late
+        if request.number <= known.number:  # it arrives late; mutant: step late
             return Conflict(tx.view)
         saved = replace(saved, started_at_ms=known.started_at_ms)
     state.steps[saved.key] = saved
