@@ -536,13 +536,11 @@ def test_a_member_that_starts_with_older_software_is_on_standby():
 def test_versions_are_reported_while_a_member_is_away():
     bench = operating()
     bench.feed(SetAway(True)).settle()
-    bench.feed(InstalledChanged(V("3.0"), V("1.0"))).settle()
-    known = bench.store.members["a"]
-    assert (known.installed, known.lowest, known.membership) == (
-        V("3.0"),
-        V("1.0"),
-        MembershipState.AWAY,
-    )
+    for installed, lowest in ((V("3.0"), V("0.5")), (V("3.1"), V("0.5")), (V("3.1"), V("1.0"))):
+        bench.feed(InstalledChanged(installed, lowest)).settle()
+        known = bench.store.members["a"]
+        assert (known.installed, known.lowest) == (installed, lowest)
+        assert known.membership is MembershipState.AWAY
 
 
 @pytest.mark.parametrize("answered", ["refused", "standing by"])
