@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -22,6 +22,7 @@ from uuid import uuid4
 
 from arq import ArqRedis, func
 from arq.constants import job_key_prefix
+from arq.cron import CronJob
 from arq.jobs import Job
 from arq.utils import to_ms, to_unix_ms
 from redis.exceptions import RedisError
@@ -82,9 +83,7 @@ class NodeJobs:
         """Let the workers of a settings class run the node. Its own functions are called, too."""
         own = vars(settings)
         for name in ("functions", "cron_jobs"):
-            jobs = [job if name == "cron_jobs" else func(job) for job in own.get(name) or ()]
-            guarded = [replace(job, coroutine=self._guarded(job.coroutine)) for job in jobs]
-            setattr(settings, name, guarded)
+            setattr(settings, name, self.guarded(own.get(name) or ()))
         for name, hook, is_first in (
             ("on_startup", self._start, True),
             ("on_job_start", self._wait, True),
@@ -94,6 +93,11 @@ class NodeJobs:
             hooks = [hook, own.get(name)] if is_first else [own.get(name), hook]
             setattr(settings, name, _one_after_the_other(hooks))
         return settings
+
+    def guarded(self, functions: Iterable[Any]) -> list[Any]:
+        """Guard functions or cron jobs that a worker gets as arguments, not from its settings."""
+        jobs: list[Any] = [job if isinstance(job, CronJob) else func(job) for job in functions]
+        return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
 
     async def _start(self, context: _Context) -> None:
         await self._node.__aenter__()
@@ -128,7 +132,7 @@ class NodeJobs:
         except (SuspendedError, asyncio.CancelledError):
             context[_WORKER_STOPS] = True  # an error here would end the worker before its node
 
-    def _guarded(self, function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    def _guard(self, function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         @functools.wraps(function)
         async def run(context: _Context, *args: Any, **options: Any) -> Any:
             headers = context[_HEADERS] = options.pop(_HEADERS, {})

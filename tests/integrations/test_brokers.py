@@ -285,10 +285,10 @@ async def test_arq_jobs_that_end_without_a_hook_are_not_waited_for(store, tmp_pa
 
     @jobs_of_node.worker
     class WorkerSettings:
-        functions = [func(work, name="work", max_tries=1)]  # noqa: RUF012 - how arq wants it
         allow_abort_jobs = True
 
-    async with arq_worker(WorkerSettings, store) as (worker, redis):
+    functions = jobs_of_node.guarded([func(work, name="work", max_tries=1)])
+    async with arq_worker(WorkerSettings, store, functions=functions) as (worker, redis):
         await until(lambda: node.operating == "1.0")
         await jobs_of_node.enqueue(redis, "work")
         await jobs_of_node.enqueue(redis, "unknown")
@@ -296,6 +296,7 @@ async def test_arq_jobs_that_end_without_a_hook_are_not_waited_for(store, tmp_pa
         aborted = await jobs_of_node.enqueue(redis, "work", _defer_by=60)
         await aborted.abort()
         await until(lambda: worker.jobs_failed == 4)
+        assert worker.jobs_retried == 1
         assert await jobs(backlog) == ["1.0"] * 4
         node.installed_changed("2.0")
         await node.wait_migrated("2.0", timeout_s=120)
@@ -339,10 +340,10 @@ async def test_the_guides_arq_worker_gets_what_the_oldest_member_knows(
 
 
 @contextlib.asynccontextmanager
-async def arq_worker(settings, store):
+async def arq_worker(settings, store, **more):
     """Run a worker in this process; yield it with a client for its senders."""
     server = RedisSettings.from_dsn(store)
-    options = {**get_kwargs(settings), "redis_settings": server, "poll_delay": 0.05}
+    options = {**get_kwargs(settings), "redis_settings": server, "poll_delay": 0.05, **more}
     worker = Worker(**options, handle_signals=False)
     running = asyncio.create_task(worker.async_run())
     redis = await create_pool(server)
