@@ -241,6 +241,7 @@ async def jobs(app):
 
 async def drain_blocker(node):
     blockers = (await node.operations.report()).blockers
+    assert not any("scan is running" in one.evidence for one in blockers)
     (found,) = [one for one in blockers if one.subject == "2.0 drain-jobs"]
     return found
 

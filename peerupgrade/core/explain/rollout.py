@@ -104,11 +104,11 @@ def _preparing(
 def drained_blockers(snapshot: Snapshot) -> Iterator[Blocker]:
     """Yield members that are still drained after their upgrade, even if the rollout has ended."""
     rollout = snapshot.record.rollout if snapshot.record is not None else None
-    not_back = members_not_back(snapshot)
+    not_back = {member.id for member in members_not_back(snapshot)}
     for name in sort_naturally(snapshot.members):
         member = snapshot.members[name]
         if is_drained(member) and (rollout is None or rollout.turn_of(name) is None):
-            yield reasons.drained(member, in_rollback=member in not_back)
+            yield reasons.drained(member, in_rollback=name in not_back)
 
 
 def _paused(

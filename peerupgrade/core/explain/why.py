@@ -47,7 +47,7 @@ def find_blockers(
     handled = {turn.node for turn in rollout.turns}
     handled |= {member.id for member in pending_members(snapshot)}
     all_return = rollout.rollback or rollout.downgrade
-    rolled_back = snapshot.members if all_return else rollout.rolling_back
+    rolled_back = snapshot.members if all_return else rollout.rolling_back_set
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
     unhealthy = {
         blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)

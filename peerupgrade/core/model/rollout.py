@@ -202,6 +202,16 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         return self._preparations.get(node_id)
 
     @cached_property
+    def skipped_set(self) -> frozenset[str]:
+        """`skipped` as a set: it may name thousands, and each member is looked up."""
+        return frozenset(self.skipped)
+
+    @cached_property
+    def rolling_back_set(self) -> frozenset[str]:
+        """`rolling_back` as a set."""
+        return frozenset(self.rolling_back)
+
+    @cached_property
     def _turns(self) -> Mapping[str, Turn]:
         return {turn.node: turn for turn in self.turns}
 

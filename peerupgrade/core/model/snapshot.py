@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import wraps
-from typing import TypeVar
+from typing import Any, TypeVar, TypeVarTuple
 
 import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
+from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.partitions import split_part_name
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.steps import StepState
 
 _Answer = TypeVar("_Answer")
+_Details = TypeVarTuple("_Details")
 
 
 class Snapshot(Struct, frozen=True, dict=True):
@@ -62,21 +64,29 @@ class Snapshot(Struct, frozen=True, dict=True):
         return tuple(number for number, identity in enumerate(self.partitions) if not identity)
 
 
-def once_for_each(question: Callable[[Snapshot], _Answer]) -> Callable[[Snapshot], _Answer]:
+def once_for_each(
+    question: Callable[[Snapshot, *_Details], _Answer],
+) -> Callable[[Snapshot, *_Details], _Answer]:
     """Keep the answer with the snapshot: one decision asks several times, of all members.
 
-    Callers do not change what they get.
+    With further arguments, it keeps the last answer. Callers change neither these nor the answer.
     """
     name = question.__qualname__
 
     @wraps(question)
-    def ask(snapshot: Snapshot) -> _Answer:
-        answers: dict[str, _Answer] = snapshot.__dict__
-        if name not in answers:
-            answers[name] = question(snapshot)
-        return answers[name]
+    def ask(snapshot: Snapshot, *details: *_Details) -> _Answer:
+        answers: dict[str, tuple[Any, _Answer]] = snapshot.__dict__
+        if name not in answers or answers[name][0] != details:
+            answers[name] = (details, question(snapshot, *details))
+        return answers[name][1]
 
     return ask
+
+
+@once_for_each
+def members_by_name(snapshot: Snapshot) -> Sequence[Member]:
+    """List the members in the natural order of their names."""
+    return [snapshot.members[name] for name in sort_naturally(snapshot.members)]
 
 
 def is_down(record: ClusterRecord, member: Member) -> bool:

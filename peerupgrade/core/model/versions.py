@@ -63,7 +63,8 @@ class Version:
     def satisfies(self, wanted: Version) -> bool:
         """True if a node with this version needs no upgrade: it is newer, or the wanted build."""
         return self.key > wanted.key or (
-            self.key == wanted.key and wanted.build in ("", self.build)
+            self.key == wanted.key
+            and (self.text == wanted.text or wanted.build in ("", self.build))
         )
 
 

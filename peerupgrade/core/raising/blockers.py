@@ -28,9 +28,8 @@ from peerupgrade.core.model.member import (
     MembershipState,
     is_healthy,
 )
-from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, members_by_name
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.reasons import cluster, data, members
@@ -60,7 +59,7 @@ def raise_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     The list is also empty if there is nothing to raise to: compare `next_acting` with the acting
     version.
     """
-    return list(iterate_raise_blockers(snapshot, now_ms, _sorted(snapshot)))
+    return list(iterate_raise_blockers(snapshot, now_ms, members_by_name(snapshot)))
 
 
 def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
@@ -118,7 +117,7 @@ def _member_blockers(
 
 def program_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return members whose installed version is not running, or not long enough yet (R33)."""
-    return list(_program_blockers(_sorted(snapshot)))
+    return list(_program_blockers(members_by_name(snapshot)))
 
 
 def _program_blockers(candidates: Iterable[Member]) -> Iterator[Blocker]:
@@ -134,7 +133,7 @@ def _program_blockers(candidates: Iterable[Member]) -> Iterator[Blocker]:
 
 def settle_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return serving members that have not confirmed the acting version (R13)."""
-    return list(iterate_settle_blockers(snapshot, _sorted(snapshot)))
+    return list(iterate_settle_blockers(snapshot, members_by_name(snapshot)))
 
 
 def has_settled(snapshot: Snapshot) -> bool:
@@ -168,7 +167,10 @@ def iterate_settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) ->
 def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> list[Blocker]:
     if not record.is_settled or record.data == record.acting:
         return []
-    return conversion_blockers(snapshot, now_ms) or [data.data_version_pending(record)]
+    pending = [data.data_version_pending(record)]
+    if step_blockers(snapshot, now_ms):  # these may take days, and the final scans take a moment
+        return conversion_blockers(snapshot, now_ms, snapshot.collections.keys()) or pending
+    return conversion_blockers(snapshot, now_ms) or pending
 
 
 def conversion_blockers(
@@ -211,7 +213,7 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
     missing = partition_blockers(snapshot)  # mutant: R39 closed
     return missing + [  # mutant: R39 informed
         members.not_informed(change, member)
-        for member in _sorted(snapshot)
+        for member in members_by_name(snapshot)
         if member.membership is MembershipState.SERVING
         and member.acknowledged_revision < change.revision
         and not record.is_closed  # then they have, and may have restarted
@@ -250,7 +252,7 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     if now_ms < snapshot.quarantine_until_ms:
         return [cluster.empty_store(record, _quarantine_left_s(snapshot, now_ms))]
     formats, found = stored_formats(snapshot), partition_blockers(snapshot)
-    for member in _sorted(snapshot) if formats else []:
+    for member in members_by_name(snapshot) if formats else []:
         if member.lowest > formats[0]:
             found.append(data.too_old(member.id, member.lowest, formats[0]))
         if member.installed < formats[-1]:  # mutant: R38 formed
@@ -287,7 +289,7 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     found = []
     if now_ms < snapshot.quarantine_until_ms:
         found.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
-    for member in _sorted(snapshot):
+    for member in members_by_name(snapshot):
         serves = member.membership is MembershipState.SERVING  # others must be admitted anyway
         attached = member.verification == snapshot.quarantine_until_ms
         if serves and not attached and not member.has_lease_ended(now_ms):  # mutant: R16b
@@ -308,9 +310,11 @@ def version_blockers(snapshot: Snapshot) -> list[Blocker]:
     last, found = record.rollout_end, []
     skipped = set(last.skipped) if last is not None and last.rollback else ()
     left_out = [
-        one.id for one in _sorted(snapshot) if one.id in skipped and one.installed == highest
+        one.id
+        for one in members_by_name(snapshot)
+        if one.id in skipped and one.installed == highest
     ]
-    for member in _sorted(snapshot):
+    for member in members_by_name(snapshot):
         if is_below_acting(record, member):
             found.append(members.below_acting(record, member))
         elif member.installed < highest:
@@ -348,7 +352,3 @@ def all_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
         others = settle_blockers(snapshot) + program_blockers(snapshot)
         return steps + _data_blockers(snapshot, record, now_ms) + others
     return versions + raise_blockers(snapshot, now_ms) + withdrawal_blockers(snapshot) + steps
-
-
-def _sorted(snapshot: Snapshot) -> list[Member]:
-    return [snapshot.members[node_id] for node_id in sort_naturally(snapshot.members)]

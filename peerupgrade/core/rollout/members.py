@@ -62,13 +62,13 @@ def pending_members(snapshot: Snapshot) -> Sequence[Member]:
         for member in snapshot.members.values()
         if member.id not in under_way
         and needs_turn(record, rollout, member)
-        and (member.id not in rollout.skipped or member.id in rollout.rolling_back)
+        and (member.id not in rollout.skipped_set or member.id in rollout.rolling_back_set)
     ]
     if rollout.rollback:  # in reverse order
         return sorted(
             found, key=lambda member: (member.id == master, upgrade_number(rollout, member))
         )
-    returning, strategy = rollout.rolling_back, rollout.strategy
+    returning, strategy = rollout.rolling_back_set, rollout.strategy
     return sorted(
         found,
         key=lambda member: (
@@ -80,7 +80,7 @@ def pending_members(snapshot: Snapshot) -> Sequence[Member]:
 
 def is_rolling_back(rollout: Rollout, member: Member) -> bool:
     """True if the rollout returns this member to its previous version."""
-    return rollout.rollback or member.id in rollout.rolling_back
+    return rollout.rollback or member.id in rollout.rolling_back_set
 
 
 def needs_turn(record: ClusterRecord, rollout: Rollout, member: Member) -> bool:
@@ -112,11 +112,16 @@ def has_version_back(rollout: Rollout, member: Member) -> bool:
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
     """Sort key of the upgrade or task in this rollout, newest first; () if there was none."""
     progress = member.turn_progress
-    if progress is None:
-        return ()
-    if not (_is_in(rollout, progress) if rollout.task else version_before(rollout, member)):
+    if progress is None or not _has_changed(rollout, progress):
         return ()
     return tuple(-number for number in parse_id(progress.turn))  # mutant: turn order
+
+
+def _has_changed(rollout: Rollout, progress: TurnProgress | None) -> bool:
+    """True if a member's latest upgrade or task is the work of this rollout."""
+    if progress is None or rollout.task:
+        return _is_in(rollout, progress)
+    return version_replaced(rollout, progress) is not None
 
 
 def _is_in(rollout: Rollout, progress: TurnProgress | None) -> bool:
@@ -163,7 +168,8 @@ def is_unhealthy(member: Member) -> bool:
     return member.health is not None and member.health.state is HealthState.UNHEALTHY
 
 
-def unhealthy_members(snapshot: Snapshot) -> list[Member]:
+@once_for_each
+def unhealthy_members(snapshot: Snapshot) -> Sequence[Member]:
     """List members whose program is not known to be healthy, unless an operator skipped them."""
     members, left_out = snapshot.members.values(), _skipped_by_operator(snapshot)
     return [
@@ -171,7 +177,8 @@ def unhealthy_members(snapshot: Snapshot) -> list[Member]:
     ]
 
 
-def drained_members(snapshot: Snapshot) -> list[Member]:
+@once_for_each
+def drained_members(snapshot: Snapshot) -> Sequence[Member]:
     """List members that are still drained, unless an operator skipped them."""
     members, left_out = snapshot.members.values(), _skipped_by_operator(snapshot)
     return [member for member in members if is_drained(member) and member.id not in left_out]
@@ -201,9 +208,9 @@ def upgraded_members(snapshot: Snapshot) -> Sequence[Member]:
         member
         for member in snapshot.members.values()
         if member.id not in under_way
-        and upgrade_number(rollout, member)
+        and _has_changed(rollout, member.turn_progress)
         and member.installed.satisfies(version)
-        and member.id not in rollout.skipped
+        and member.id not in rollout.skipped_set
     ]
 
 
@@ -229,7 +236,7 @@ def failed_after_upgrade(
 
 def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
     """List all members that this rollout has upgraded, including skipped ones."""
-    return [member for member in snapshot.members.values() if upgrade_number(rollout, member)]
+    return [one for one in snapshot.members.values() if _has_changed(rollout, one.turn_progress)]
 
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:
@@ -242,7 +249,7 @@ def members_not_back(snapshot: Snapshot) -> list[Member]:
     return [
         member
         for member in changed_members(snapshot, rollout)
-        if member.id not in rollout.skipped
+        if member.id not in rollout.skipped_set
         and member.id not in under_way
         and not needs_turn(record, rollout, member)
         and (is_drained(member) or is_down(record, member))

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down, once_for_each
 from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
@@ -33,7 +33,7 @@ def next_members(
         now_ms: the store's clock.
         unreachable: members that gossip cannot reach. They count as down, whatever the store knows.
     """
-    candidates = _candidates(snapshot, now_ms, unreachable)
+    candidates = _candidates(snapshot, now_ms, frozenset(unreachable))
     record = snapshot.record
     if not candidates or record is None or record.rollout is None:
         return []
@@ -74,10 +74,11 @@ def next_candidate(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> Member | None:
     """Return the next member, regardless of the budget; arguments as for `next_members`."""
-    return next(iter(_candidates(snapshot, now_ms, unreachable)), None)
+    return next(iter(_candidates(snapshot, now_ms, frozenset(unreachable))), None)
 
 
-def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -> list[Member]:
+@once_for_each
+def _candidates(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) -> list[Member]:
     """Return the members that can be taken down, regardless of the budget, in order.
 
     The master and members labelled last wait until all other node upgrades have ended.
@@ -141,7 +142,7 @@ def _may_upgrade_now(snapshot: Snapshot, now_ms: int) -> bool:
 
 def _may_roll_back(rollout: Rollout, member: Member) -> bool:
     """True unless paused; a pause does not delay the rollback of an unhealthy member."""
-    return member.id in rollout.rolling_back or (rollout.rollback and rollout.pause is None)
+    return member.id in rollout.rolling_back_set or (rollout.rollback and rollout.pause is None)
 
 
 def _fits_zone(snapshot: Snapshot, rollout: Rollout, member: Member) -> bool:

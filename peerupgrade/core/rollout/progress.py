@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from math import ceil
 
 from msgspec import Struct
@@ -53,9 +53,10 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
         snapshot.members.values(),
         key=lambda member: turn_order(member, record.master, rollout.strategy),
     )
-    parts = _parts(snapshot, record, rollout, members)
+    waiting = {member.id for member in pending_members(snapshot)}
+    parts = tuple(_part(record, rollout, member, waiting) for member in members)
     done = sum(part.state == "done" for part in parts)
-    remaining_s = _remaining_s(snapshot, rollout, len(pending_members(snapshot)))
+    remaining_s = _remaining_s(snapshot, rollout, len(waiting))
     return RolloutView(rollout, parts, done, remaining_s)
 
 
@@ -87,15 +88,11 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
     record = snapshot.record
     if record is None or record.rollout is None:
         return None
-    parts = _parts(snapshot, record, record.rollout, snapshot.members.values())
-    return Counter(part.state for part in parts)
-
-
-def _parts(
-    snapshot: Snapshot, record: ClusterRecord, rollout: Rollout, members: Iterable[Member]
-) -> tuple[MemberProgress, ...]:
-    waiting = frozenset(member.id for member in pending_members(snapshot))
-    return tuple(_part(record, rollout, member, waiting) for member in members)
+    rollout, members = record.rollout, snapshot.members
+    waiting = {member.id for member in pending_members(snapshot)}
+    others = ({turn.node for turn in rollout.turns} | rollout.skipped_set) & members.keys()
+    states = Counter(_part(record, rollout, members[name], ()).state for name in others - waiting)
+    return states + Counter(waiting=len(waiting), done=len(members) - len(others | waiting))
 
 
 def _part(

@@ -61,7 +61,7 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
     began = [
         member.joined_at_ms
         for member in snapshot.members.values()
-        if member.installed.satisfies(version) and member.id not in rollout.skipped
+        if member.installed.satisfies(version) and member.id not in rollout.skipped_set
     ]
     began_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, *began)
     return began_ms + rollout.strategy.bake_ms
