@@ -104,10 +104,8 @@ ELSEWHERE = (
     "pip install .",  # scripts/pythons
     "/etc/systemd",  # tests/deploy/test_systemd.py
     "useradd",
-    "pip wheel",  # tests/deploy/test_install.py
-    "install-on-hosts",
+    "install-on-hosts",  # tests/deploy/test_install.py
     "systemctl kill",  # tests/acceptance/test_supervised.py
-    "fleet start",  # tests/acceptance/test_fleet.py
     "uvicorn",  # tests/integrations/test_prefork.py
 )
 
