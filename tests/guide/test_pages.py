@@ -25,6 +25,7 @@ def prose(name):
 def test_the_contents_name_every_page():
     contents = page("index")
     assert [one for one in topics() if f"({one}.md)" not in contents] == ["index"]
+    assert [one for one in topics() if f"/{one}.md)" not in prose("README")] == []
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -71,6 +72,13 @@ def test_the_architecture_names_files_that_exist():
     named = set(re.findall(r"`([a-z_/]+/[a-z_/.]*|[a-z_]+\.py)`", page("architecture")))
     places = (ROOT, ROOT / "peerupgrade")
     assert [one for one in named if not any((place / one).exists() for place in places)] == []
+
+
+def test_the_paths_through_the_code_name_what_is_in_their_files():
+    named = re.findall(r"`([a-z_/]+\.py)`\s+\(`(\w+)`\)", page("architecture"))
+    assert named
+    for file, name in named:
+        assert re.search(rf"\b{name}\(", (ROOT / "peerupgrade" / file).read_text()), (file, name)
 
 
 def test_the_troubleshooting_page_quotes_messages_of_the_code():
@@ -135,3 +143,8 @@ def test_the_page_is_markdown_with_its_marks_removed():
 def test_the_guarantees_are_those_that_the_simulator_checks():
     rows = re.findall(r"^\| (S\d+) \|", page("guarantees"), re.MULTILINE)
     assert rows == [name.partition(" ")[0] for name in INVARIANTS]
+
+
+def test_every_rule_says_what_goes_wrong_without_it():
+    rows = re.findall(r"^\| R\d.*", page("guarantees"), re.MULTILINE)
+    assert {len(row.strip("| ").split(" | ")) for row in rows} == {3}
