@@ -105,7 +105,7 @@ class Checker:
     def __post_init__(self) -> None:
         self.holds = HoldCheck(self.coverage)
         self.steps = StepCheck(self.coverage)
-        self.rollouts = RolloutCheck(self.coverage, self.registrations)
+        self.rollouts = RolloutCheck(self.coverage)
 
     @property
     def store_lost(self) -> bool:

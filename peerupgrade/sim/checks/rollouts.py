@@ -22,7 +22,6 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.members import parse_id
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import check_turn_step, require
-from peerupgrade.sim.checks.registrations import Registrations
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.observed import (
@@ -50,16 +49,17 @@ class RolloutCheck:
         ready: node -> its last preparation that has succeeded.
         ran_task: node -> the turn in which it has last run a task.
         had: rollout -> node -> its token, and what was installed before the rollout changed that.
+        has_lost_slots: whether the store has ever lost writes that may have included slots.
     """
 
     coverage: Coverage
-    registrations: Registrations
     down: set[str] = field(default_factory=set)
     ran: dict[str, set[tuple[str, TurnStep, int]]] = field(default_factory=dict)
     upgraded: dict[str, set[str]] = field(default_factory=dict)
     ready: dict[str, str] = field(default_factory=dict)
     ran_task: dict[str, str] = field(default_factory=dict)
     had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
+    has_lost_slots: bool = False
 
     def observe(self, world: Kernel, what: Observed) -> None:
         """Check an event."""
@@ -89,6 +89,7 @@ class RolloutCheck:
                 self.down.discard(name)
             case WritesLost() if _forgets_slots(world):
                 self.down &= set(world.store.state.slots)
+                self.has_lost_slots = True
             case _:
                 pass
 
@@ -106,8 +107,7 @@ class RolloutCheck:
         progress = machine.node.membership.persisted_state.turn_progress
         if progress is None or not progress.is_out_of_service or progress.step != TurnStep.LEAVE:
             return False
-        forgotten = self.registrations.losses > 0 and _forgets_slots(world)
-        return not forgotten or machine.name in world.store.state.slots
+        return not self.has_lost_slots or machine.name in world.store.state.slots
 
     def _take_down(self, machine: Machine) -> None:
         self.down.add(machine.name)
