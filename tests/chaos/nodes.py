@@ -230,11 +230,11 @@ class AgentPlace(Place):
 
         Its files are only exchanged while no agent loads them.
         """
-        await self.running.loaded(1)
-        loads = self.running.loads
-        self._install_next_release()
-        self.running.signal(signal.SIGUSR2)
-        await self.running.loaded(loads + 1)
+        if await self.running.has_loaded():
+            self._install_next_release()
+            self.running.replacements += 1
+            self.running.signal(signal.SIGUSR2)
+            await self.running.has_loaded()
 
     @property
     def installed(self):
@@ -392,6 +392,8 @@ class _Worker(_Running):
 class _Agent(_Running):
     """`python -m peerupgrade node`, and its journal."""
 
+    replacements = 0  # that were asked for
+
     async def start(self, settings):
         place = self.place
         self._files = place.directory / f"agent-{self.start_number}"
@@ -486,16 +488,19 @@ class _Agent(_Running):
             return None
 
     @property
-    def loads(self):
-        """How often an agent has started in this process."""
-        return self.log.read_bytes().count(b": http://")
+    def _is_loading(self):
+        """True until its start and every replacement have succeeded, or were refused."""
+        log = self.log.read_bytes()
+        over = log.count(b": http://") + log.count(b"the agent is not replaced")
+        return over <= self.replacements and not self.ended
 
-    async def loaded(self, times):
-        """Wait until it has started so often, or will not."""
+    async def has_loaded(self):
+        """Wait a while for that; a replacement waits for running steps, however long they take."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOADED_WITHIN_S):
-                while self.loads < times and not self.ended:
+                while self._is_loading:
                     await asyncio.sleep(_POLL_S)
+        return not self._is_loading
 
     @property
     def ended(self):

@@ -168,6 +168,8 @@ class Run:
     def _driver(self, upgrade):
         half = len(self._places) // 2 if upgrade.rolled_back else 0
         version = self._release.version
+        if upgrade.failures and self._with_faults:  # chance alone seldom makes use of them
+            self._places[-1].spoil_installation()
         return Driver(self._operator, self._journal, version, upgrade.failures, half)
 
     async def _upgrade_under_faults(self, upgrade, old, driver):
