@@ -14,7 +14,6 @@ from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
 from peerupgrade.cli.terminal.show import (
     plain,
     print_message,
-    print_outcome,
     print_pairs,
     print_response,
 )
@@ -59,7 +58,7 @@ async def pause(
     """
     client = connect(target)
     await client.pause_data(by=author(by), reason=reason)
-    print_outcome(target, client, "data conversion is paused")
+    target.print_outcome(client, "data conversion is paused")
 
 
 @command("data resume", responds="resume_data")
@@ -71,7 +70,7 @@ async def resume(*, by: By = None, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     await client.resume_data(by=author(by))
-    print_outcome(target, client, "data conversion is resumed")
+    target.print_outcome(client, "data conversion is resumed")
 
 
 @command("data retry", responds="resolve_parked")
@@ -147,7 +146,7 @@ async def repartition(
         message = f"the shared data has {partitions} partitions"
     else:
         message = "the records are being moved; peerupgrade data show shows the progress"
-    print_outcome(target, client, message)
+    target.print_outcome(client, message)
 
 
 _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete": "are deleted"}
@@ -162,4 +161,4 @@ async def _resolve(
 ) -> None:
     client = connect(target)
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
-    print_outcome(target, client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")
+    target.print_outcome(client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")

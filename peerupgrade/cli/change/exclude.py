@@ -10,7 +10,6 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, author
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect
-from peerupgrade.cli.terminal.show import print_outcome
 
 
 @command("exclude", responds="exclude")
@@ -34,6 +33,6 @@ async def exclude(
     """
     client = connect(target)
     await client.exclude(name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped)
-    print_outcome(
-        target, client, f"{name} is excluded; if it is started again, it joins as a new member"
+    target.print_outcome(
+        client, f"{name} is excluded; if it is started again, it joins as a new member"
     )

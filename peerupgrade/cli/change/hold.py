@@ -11,7 +11,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, NotedReason, Reason, author
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import moment, plain, print_outcome
+from peerupgrade.cli.terminal.show import moment, plain
 
 
 @command("hold", responds="hold")
@@ -42,8 +42,8 @@ async def hold(
     cluster = await client.hold(by=author(by), reason=reason, for_s=for_s)
     until = cluster.hold.until if cluster.hold is not None else None
     end = moment(until) if until else "it is released"
-    print_outcome(
-        target, client, f"the acting version is held at {plain(cluster.acting)} until {end}"
+    target.print_outcome(
+        client, f"the acting version is held at {plain(cluster.acting)} until {end}"
     )
 
 
@@ -61,4 +61,4 @@ async def release(
     """
     client = connect(target)
     await client.release(by=author(by), reason=reason)
-    print_outcome(target, client, "the hold is released")
+    target.print_outcome(client, "the hold is released")

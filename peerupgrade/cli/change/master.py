@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_outcome, print_response
+from peerupgrade.cli.terminal.show import plain, print_response
 
 
 @command("master show", responds="cluster")
@@ -37,4 +37,4 @@ async def resign(*, target: Target = DEFAULT) -> None:
     if not target.server and not target.node:
         client = connect(replace(target, node=(await client.cluster()).master))
     await client.resign()
-    print_outcome(target, client, "the master resigned; another node takes over")
+    target.print_outcome(client, "the master resigned; another node takes over")

@@ -38,7 +38,6 @@ from peerupgrade.cli.terminal.show import (
     moment,
     plain,
     print_message,
-    print_outcome,
     print_pairs,
     print_response,
     print_staleness,
@@ -374,7 +373,7 @@ async def finish(
     if wait:
         print_message(message)
         return await _wait_for_end(target, client, upgrade)
-    print_outcome(target, client, message)
+    target.print_outcome(client, message)
     return ExitCode.OK
 
 

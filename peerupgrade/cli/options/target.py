@@ -12,6 +12,7 @@ from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find
 from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.terminal.show import print_message, print_response
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
 from peerupgrade.texts import variable
@@ -71,6 +72,13 @@ class Target(AskedNode):
     def as_json(self) -> bool:
         """True if a program reads the output."""
         return self.json or self.output == "json"
+
+    def print_outcome(self, client: Client, message: str) -> None:
+        """End a command that changes something: with a message, or the latest response as JSON."""
+        if self.as_json:
+            print_response(client)
+        else:
+            print_message(message)
 
 
 DEFAULT = Target()

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from rich.console import Console, RenderableType
@@ -23,9 +23,6 @@ from rich.text import Text
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.core.model.names import escape_control_characters
-
-if TYPE_CHECKING:
-    from peerupgrade.cli.options.target import Target
 
 _LAST_COLUMN_MIN = 16
 _UNITS = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
@@ -99,14 +96,6 @@ def print_response(client: Client) -> None:
 def print_message(text: str) -> None:
     """Print a message to stderr, apart from the data."""
     print(f"peerupgrade: {plain(text)}", file=sys.stderr)
-
-
-def print_outcome(target: Target, client: Client, message: str) -> None:
-    """End a command that changes something: a message, or with `-o json` the latest response."""
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message(message)
 
 
 class Outage:
