@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from peerupgrade.core.model.member import Member, is_healthy
+from peerupgrade.core.model.member import Health, HealthState, Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
@@ -34,6 +34,7 @@ from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soa
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
+_SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
 
 
 def rollout_blockers(
@@ -68,7 +69,7 @@ def rollout_blockers(
         yield from _down(record, pending, unreachable)
         yield from _not_back(snapshot)
         if not rollout.rollback:
-            yield from _unhealthy(snapshot, rollout)
+            yield from _unhealthy(snapshot, rollout, unreachable)
         yield from _unreachable_after(snapshot, rollout, unreachable)
         bake_ms = bakes_until_ms(snapshot)
         if not left and now_ms < bake_ms:
@@ -78,7 +79,7 @@ def rollout_blockers(
             yield reasons.on_probation(record.probation, until_ms, now_ms)
     following = next_candidate(snapshot, now_ms, unreachable)
     if following is not None:
-        yield from _no_slot(snapshot, record, rollout, following, unreachable)
+        yield from _no_slot(snapshot, rollout, following, now_ms, unreachable)
 
 
 def _responds(member: Member, unreachable: Collection[str]) -> bool:
@@ -160,15 +161,25 @@ def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
             yield reasons.not_back(member)
 
 
-def _unhealthy(snapshot: Snapshot, rollout: Rollout) -> Iterator[Blocker]:
+def _unhealthy(
+    snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
+) -> Iterator[Blocker]:
     """Yield unhealthy members, and whether the rollout has upgraded them."""
     upgraded = {member.id for member in upgraded_members(snapshot)}
     for member in unhealthy_members(snapshot):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
-            yield reasons.unhealthy(
+            found = reasons.unhealthy(
                 member, member.health, upgraded=member.id in upgraded, rollout=rollout
             )
+            has_paused = rollout.pause is not None and rollout.pause.by == member.id
+            is_normal = _is_sampling(member.health) and _responds(member, unreachable)
+            yield reasons.sampling(found) if is_normal and not has_paused else found
+
+
+def _is_sampling(health: Health) -> bool:
+    """True if a check needs more samples; if it cannot measure, its note ends with the error."""
+    return health.state is HealthState.UNKNOWN and health.note.endswith(" samples")
 
 
 def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]) -> list[Member]:
@@ -195,17 +206,15 @@ def _unreachable_after(
 
 
 def _no_slot(
-    snapshot: Snapshot,
-    record: ClusterRecord,
-    rollout: Rollout,
-    member: Member,
-    unreachable: Collection[str],
+    snapshot: Snapshot, rollout: Rollout, member: Member, now_ms: int, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
     """Yield the reason why the next member cannot be taken down: too many others are (R29).
 
     The master's budget is checked first, then the store's. Node upgrades and unhealthy programs
     have reasons of their own.
     """
+    record = snapshot.record
+    assert record is not None
     down, budget = down_and_budget(snapshot, member)
     if len(down) >= budget:
         return
@@ -227,16 +236,22 @@ def _no_slot(
             return
         why = why or known_down
     named = [f"{name} {why[name]}" for name in sort_naturally(why)]
-    slots = [
-        name
-        for name in sort_naturally(why)
-        if name in snapshot.slots
-        and not snapshot.slots[name].rollout_id
-        and name in snapshot.members
-        and not is_down(record, snapshot.members[name])
+    idle = [  # slots of tools, for nodes that are up or have left
+        slot
+        for name in sort_naturally({*why, member.id}.difference(unreachable))
+        if (slot := snapshot.slots.get(name)) is not None
+        and not slot.rollout_id
+        and not (name in snapshot.members and is_down(record, snapshot.members[name]))
     ]
-    since_ms = _down_since_ms(snapshot, record, why)
-    yield reasons.budget_spent(member, budget, named, slots, since_ms)
+    stopped = {one.id for one in unhealthy_members(snapshot)}
+    overdue = [one for one in idle if now_ms >= one.at_ms + _SLOT_IDLE_MS and one.id not in stopped]
+    if overdue and not any(slot.rollout_id for slot in snapshot.slots.values()):
+        for slot in overdue:
+            yield reasons.slot_not_returned(slot, is_member=slot.id in snapshot.members)
+    else:
+        slots = [slot.id for slot in idle if slot.id in snapshot.members]
+        since_ms = _down_since_ms(snapshot, record, why)
+        yield reasons.budget_spent(member, budget, named, slots, since_ms)
 
 
 def _down_since_ms(snapshot: Snapshot, record: ClusterRecord, names: Collection[str]) -> int:

@@ -25,7 +25,7 @@ class Trait(Flag):
     UNHEALTHY = auto()  # a program, during a rollout
     IN_PROGRESS = auto()  # the cluster works on it, and needs no operator
     PASSING = auto()  # also part of every restart and raise, so it often ends within seconds
-    EXPECTED = auto()  # part of what operators have asked for; no fault, however long it lasts
+    EXPECTED = auto()  # part of what operators have asked for; no fault unless it is overdue
 
 
 class Code(StrEnum):
@@ -59,8 +59,9 @@ class Blocker(Struct, frozen=True):
         since_ms: the store's clock when it began.
         evidence: what is the case, as a clause.
         action: what an operator can do, often as a command.
-        is_passing: whether it has just begun, and will probably end by itself.
+        is_passing: whether it will probably end by itself.
         may_be_gone: whether the member may be gone for good, and can be excluded then.
+        is_overdue: whether an expected wait has lasted so long that it needs an operator.
     """
 
     code: Code
@@ -70,6 +71,7 @@ class Blocker(Struct, frozen=True):
     action: str
     is_passing: bool = False
     may_be_gone: bool = False
+    is_overdue: bool = False
 
     @property
     def remedy(self) -> str:
@@ -87,4 +89,4 @@ class Blocker(Struct, frozen=True):
     @property
     def is_urgent(self) -> bool:
         """True if something has gone wrong, and an operator must act."""
-        return not self.in_progress and not self.code.has(Trait.EXPECTED)
+        return self.is_overdue or not (self.in_progress or self.code.has(Trait.EXPECTED))

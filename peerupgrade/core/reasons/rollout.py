@@ -15,7 +15,7 @@ from peerupgrade.core.calendar.windows import (
 )
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.member import Health, HealthState, Member, health_text
+from peerupgrade.core.model.member import Health, HealthState, Member, Slot, health_text
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
@@ -123,7 +123,7 @@ class RolloutCode(Code):
     BUDGET_SPENT = (
         "budget_spent",
         "Other nodes are down or have the slots.",
-        "Wait.",
+        "Wait, or return a forgotten slot: `peerupgrade slot return NODE --unused`.",
         Trait.EXPECTED,
     )
     NOTHING_TO_DO = "nothing_to_do", "Every node already has this version.", "Nothing."
@@ -433,6 +433,11 @@ def unhealthy(member: Member, health: Health, *, upgraded: bool, rollout: Rollou
     )
 
 
+def sampling(unhealthy: Blocker) -> Blocker:
+    """Return the reason of an upgraded member whose checks only need more samples."""
+    return replace(unhealthy, action=_WAIT, is_passing=True)
+
+
 def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     """An upgraded member became unreachable, which has paused the rollout."""
     assert rollout.pause is not None
@@ -526,6 +531,19 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
         f"nodes are upgraded only {', '.join(when)}",
         f"wait until {local_time(begins_ms, zone)}, in {(begins_ms - now_ms) / 3_600_000:.1f} h;"
         f" or: {change}",
+    )
+
+
+def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
+    """A tool keeps the slot of a node that is up, or has left the cluster."""
+    state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
+    return Blocker(
+        RolloutCode.BUDGET_SPENT,
+        slot.id,
+        slot.at_ms,
+        f"{slot.id} has a slot of {slot.by} that holds the rollout, although the node {state}",
+        f"check that {slot.by} has finished, then: peerupgrade slot return {slot.id} {option}",
+        is_overdue=True,
     )
 
 
