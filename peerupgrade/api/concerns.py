@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 
 from peerupgrade.api.structs.board import Concern, Headline
 from peerupgrade.api.structs.cluster import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
+from peerupgrade.core.explain.notifications import without_name
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.reasons.rollout import RolloutCode
 
@@ -26,10 +26,7 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Combine blockers that differ only in their node; the most urgent ones come first."""
     groups: dict[tuple[object, ...], list[Blocker]] = {}
     for one in blockers:
-        text = f"{one.evidence}\n{one.remedy}"
-        if one.subject:  # as a whole word: a node may be called "a"
-            text = re.sub(rf"(?<![\w-]){re.escape(one.subject)}(?![\w-])", "\0", text)
-        key = (one.code, one.in_progress, text)
+        key = (one.code, one.in_progress, without_name(one.subject, one.evidence, one.remedy))
         groups.setdefault(key, []).append(one)
     return tuple(sorted(map(_concern, groups.values()), key=_rank))
 

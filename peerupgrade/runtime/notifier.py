@@ -78,8 +78,8 @@ class Notifier:
             if BLOCKED in self.wanted.events:
                 blocked_s, now_ms = self.wanted.blocked_s, report.now_ms
                 found = new_blockers(report.blockers, self._notified, blocked_s, now_ms)
-                for key, blocker in found.items():
-                    await self._tell(blocker, {key: str(blocker.at_ms)})
+                for blocker, note in found:
+                    await self._tell(blocker, note)
         changed = lambda: self._revision() != before or not self._is_master()  # noqa: E731
         pause_s = min(_LOOK_S, self._repeat_in_s())
         await finishes_within(self.operations.waiters.until(changed), pause_s)

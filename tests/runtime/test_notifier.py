@@ -188,3 +188,12 @@ async def test_a_receiver_that_asks_for_a_pause_gets_it(cluster, receiver):
     receiver.refuse = {}
     await cluster.advance(minutes=10)
     assert receiver.events() == ["held", "released"]
+
+
+async def test_equal_blockers_of_several_nodes_are_sent_as_one(cluster, receiver):
+    await start(cluster, receiver, "n1", "n2", "n3", events=["blocked"])
+    cluster.nodes["n1"].installed_changed("2.0")
+    await cluster.advance(minutes=30)
+    (text,) = receiver.texts()
+    assert "n2 has 1.0" in text
+    assert "the same holds for n3" in text

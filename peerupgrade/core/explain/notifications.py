@@ -6,13 +6,15 @@ what it has told, so the next master neither repeats nor forgets anything.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model.history import HistoryKind, change_text
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons.codes import Blocker, Trait
 
@@ -91,22 +93,30 @@ def _event_of(kind: str) -> str:
 
 def new_blockers(
     blockers: Iterable[Blocker], notified: Notified, blocked_s: float, now_ms: int
-) -> dict[str, Notification]:
-    """Return what has held the upgrade for `blocked_s` and is not in `notified`, by its key there.
+) -> Iterator[tuple[Notification, Notified]]:
+    """Yield what has held the upgrade for `blocked_s` and is not in `notified`, with its notes.
 
-    What the cluster works on needs no operator, and is left out.
+    Blockers that differ only in their node are sent as one. What the cluster works on needs no
+    operator, and is left out.
     """
-    return {
-        key: Notification(
-            id=f"{key} {one.since_ms}",
-            event=BLOCKED,
-            text=f"{one.evidence}; to do: {one.remedy}",
-            by="",
-            at_ms=one.since_ms,
-        )
-        for key, one in _waiting(blockers).items()
-        if key not in notified and now_ms - one.since_ms >= blocked_s * 1000
-    }
+    groups: dict[str, dict[str, Blocker]] = {}
+    for key, one in sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms):
+        if key not in notified:
+            groups.setdefault(without_name(one.subject, one.evidence, one.remedy), {})[key] = one
+    for equal in groups.values():
+        (key, first), *others = equal.items()
+        if now_ms - first.since_ms >= blocked_s * 1000:
+            names = join_names([one.subject for _, one in others])
+            also = f"; the same holds for {names}" if others else ""
+            text, at_ms = f"{first.evidence}{also}; to do: {first.remedy}", first.since_ms
+            found = Notification(id=f"{key} {at_ms}", event=BLOCKED, text=text, by="", at_ms=at_ms)
+            yield found, dict.fromkeys(equal, str(at_ms))
+
+
+def without_name(name: str, *texts: str) -> str:
+    """Join texts and mask a node's name, as a whole word, to compare them across nodes."""
+    text = "\n".join(texts)
+    return re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", "\0", text) if name else text
 
 
 def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:
