@@ -18,7 +18,7 @@ from tests.core.builders import V, record
 from tests.support.values import replace
 
 UNKNOWN, HEALTHY, UNHEALTHY = HealthState
-STARTED, EXITED, STOPPED = ProgramState
+STARTED, EXITED, STOPPED, RESTARTED = ProgramState
 
 
 def prober(**changes):
@@ -288,3 +288,15 @@ def test_probes_of_replaced_software_are_ignored():
     assert node.membership.health == Health(HEALTHY, "", 1)
     node.handle(0.0, InstalledChanged(V("2.0"), V("0")))
     assert node.membership.health == Health(UNKNOWN, "", 1)
+
+
+@pytest.mark.parametrize(("operates", "answers", "restarts"), [(1, 2, 1), (0, 2, 0), (1, 0, 0)])
+def test_a_restart_by_another_tool_is_reported_but_not_that_of_an_upgrade(
+    monkeypatch, operates, answers, restarts
+):
+    made = prober()
+    monkeypatch.setattr(Membership, "operating", V("1.0") if operates else None)
+    made.reset()
+    look(made, *[""] * answers)
+    made.program_changed(0.0, RESTARTED, "")
+    assert made.membership.health.restarts == restarts

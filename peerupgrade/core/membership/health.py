@@ -178,7 +178,12 @@ class Prober:
     # --- the program ------------------------------------------------------------------------------
 
     def program_changed(self, now: float, state: ProgramState, detail: str) -> list[Effect]:
-        """Record that the program was started, exited unexpectedly, or was stopped."""
+        """Record that the program was started, exited unexpectedly, was stopped or restarted."""
+        if state is ProgramState.RESTARTED:
+            if not self._has_answered or self.membership.operating is None:
+                return []  # by its own upgrade
+            self.restarts += 1
+            return self._report_change(now)
         began_s, self._runs_since_s = self._runs_since_s, None
         self._has_answered = False
         match state:
@@ -268,9 +273,9 @@ class Prober:
     def _has_news(self, now: float, known: Health, health: Health) -> bool:
         """True if a change within the same state is worth a report now."""
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
-        if known.state is HealthState.HEALTHY or same:
-            return False
-        return not known.note or now >= self._reported_s + _NOTE_INTERVAL_S
+        if known.state is HealthState.HEALTHY:
+            return health.restarts != known.restarts  # R29: a slot may wait for it
+        return not same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
 
 
 WORSE = {HealthState.HEALTHY: 0, HealthState.UNKNOWN: 1, HealthState.UNHEALTHY: 2}

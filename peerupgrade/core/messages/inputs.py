@@ -187,11 +187,12 @@ class ChecksMeasured(Struct, frozen=True):
 
 
 class ProgramState(StrEnum):
-    """State of the program that the agent runs."""
+    """State of the program beside an agent."""
 
     STARTED = "started"
     EXITED = "exited"  # unexpectedly, or it could not be started
     STOPPED = "stopped"  # by the agent
+    RESTARTED = "restarted"  # by another tool, and it answers again
 
 
 class ProgramChanged(Struct, frozen=True):
