@@ -33,7 +33,7 @@ from peerupgrade.agent.handover import (
     received_handover,
     start_again,
 )
-from peerupgrade.agent.health_probes import health_checks, probing, running_version
+from peerupgrade.agent.health_probes import health_checks, probing, restart_checks, running_version
 from peerupgrade.agent.installed_version import read_installed
 from peerupgrade.agent.label_commands import read_labels, with_labels
 from peerupgrade.agent.launch import name_node
@@ -60,6 +60,7 @@ from peerupgrade.agent.supervisor import Supervisor
 from peerupgrade.agent.tasks import with_tasks
 from peerupgrade.agent.traces import tracing
 from peerupgrade.agent.upgrade_checks import upgrade_checks
+from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.connections import (
     check_connections,
@@ -367,7 +368,8 @@ class Agent:
             turn_steps["prepare"] = with_lookup(look_up, prepare), None
         for step, (run, is_done) in turn_steps.items():
             node.on_turn(step, is_done=is_done)(run)
-        for check in health_checks(own):
+        restarted = partial(node.program_changed, ProgramState.RESTARTED)
+        for check in (*health_checks(own), *restart_checks(own, restarted)):
             node.on_health(check, probing(own))
         for judged, measure in self._checks:
             node.on_check(judged)(measure)

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from itertools import islice, takewhile
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
 from urllib.parse import urlsplit
 
@@ -16,7 +18,7 @@ from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.secrecy import masked
-from peerupgrade.settings import split_address
+from peerupgrade.settings import is_loopback, split_address
 from peerupgrade.texts import decode, plain
 
 if TYPE_CHECKING:
@@ -30,6 +32,7 @@ Connect: TypeAlias = "Callable[[tuple[Any, ...]], socket]"
 
 _HEALTHY = range(200, 400)
 _PORTS = {"http": 80, "https": 443}
+_LISTENS = "0A"  # state of a socket in /proc/net/tcp
 _RETRY_S = 0.5  # between probes of a program that starts
 _ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
 
@@ -48,6 +51,38 @@ def health_checks(settings: AgentSettings) -> list[HealthCheck]:
     if settings.health_command:
         checks.append(partial(_check_command, settings.health_command, settings.health_timeout_s))
     return checks
+
+
+def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[HealthCheck]:
+    """Make a check that reports restarts of a program that the agent does not run.
+
+    Probes miss a short restart. It leaves a trace, though: the probed port has a new socket.
+    """
+    url = urlsplit(settings.health_url)
+    addresses = [(url.hostname or "", url.port or _PORTS.get(url.scheme))]
+    if settings.health_address:
+        addresses.append(split_address(settings.health_address))
+    known = {port: set[str]() for host, port in addresses if port and is_loopback(host)}
+
+    async def check() -> None:
+        before = dict(known)
+        for port, sockets in before.items():
+            known[port] = await asyncio.to_thread(_listeners, port) or sockets
+        if any(sockets and sockets.isdisjoint(known[port]) for port, sockets in before.items()):
+            report()
+
+    return [check] if known and not settings.run else []
+
+
+def _listeners(port: int) -> set[str]:
+    """Return the inodes of the sockets that listen on a port; none without Linux."""
+    found = set[str]()
+    for name in ("tcp", "tcp6"):
+        with suppress(OSError), Path("/proc/net", name).open() as table:
+            # Listening sockets come first, and a busy server has very many others.
+            rows = takewhile(lambda row: row[3] == _LISTENS, map(str.split, islice(table, 1, None)))
+            found |= {row[9] for row in rows if row[1].endswith(f":{port:04X}")}
+    return found
 
 
 def running_version(settings: AgentSettings) -> Callable[[], Awaitable[str]] | None:
