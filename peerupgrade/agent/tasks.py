@@ -2,11 +2,14 @@
 
 Theory of operation: a task takes the place of the restart step. Its command may end together with
 the machine, as a reboot does. So the agent notes when the machine has started, and the next agent
-finds out whether it has started again.
+finds out whether it has started again. The usual commands for a reboot only request it, and
+return at once. After them, the node stays out of service until the machine goes down.
 """
 
 from __future__ import annotations
 
+import asyncio
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +25,11 @@ if TYPE_CHECKING:
 
 RESTART = "restart"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+_REBOOT = re.compile(
+    r"((\S*/)?(sudo|doas)( -\S+)* )?"
+    r"((\S*/)?systemctl( -\S+)* (reboot|kexec)|((/usr)?/s?bin/)?(reboot|shutdown (-r|--reboot)))"
+    r"( |$)"
+)
 
 
 def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> TurnSteps:
@@ -60,6 +68,12 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
             leaves_program=True,
         )
         ran.check(where)
+        if _REBOOT.match(commands[context.task]):
+            await asyncio.sleep(settings.step_timeout_s)
+            raise ConfigError(
+                f"the machine has not rebooted {settings.step_timeout_s:g} s after {where}",
+                hint="check what delays the shutdown, or raise step_timeout_s",
+            )
         return ran.summary
 
     async def is_done(context: TurnContext) -> bool | None:
