@@ -33,7 +33,7 @@ def notifying(settings: AgentSettings, cluster: str) -> tuple[Notifying, ...]:
     Raises:
         ConfigError: there is no such event.
     """
-    keep_secret(settings.notify_url, settings.notify_key)
+    keep_secret(settings.notify_url, settings.notify_key, settings.notify_proxy)
     events = settings.notify_events or USUAL_EVENTS
     by_command = Notifying(
         partial(_run, settings, cluster), events, settings.notify_blocked_s, name="notify_command"
@@ -69,7 +69,7 @@ async def _post(settings: AgentSettings, cluster: str, notification: Notificatio
     timeout = aiohttp.ClientTimeout(total=_TIMEOUT_S)
     try:
         async with (
-            aiohttp.ClientSession(timeout=timeout) as session,
+            aiohttp.ClientSession(timeout=timeout, proxy=settings.notify_proxy or None) as session,
             session.post(
                 settings.notify_url, data=body, headers=headers, allow_redirects=False
             ) as answer,

@@ -302,6 +302,10 @@ class AgentSettings:
             secret=True,
         ),
     ] = field(default="", repr=False)
+    notify_proxy: Annotated[
+        _Url,
+        about(NOTIFICATIONS, "URL of an HTTP proxy for these requests.", secret=True),
+    ] = field(default="", repr=False)
     notify_command: Annotated[
         str,
         about(

@@ -26,6 +26,7 @@ GOSSIP_KEY = f"{'c4n4ry':A<43}="  # 32 bytes in base64
 TOKENS = {scope: f"c4n4ry-token-of-{scope}" for scope in ("read", "operate", "admin")}
 SETTINGS = """
 notify_url = "{hook}/c4n4ry-notify_url"
+notify_proxy = "{hook}/c4n4ry-notify_proxy"
 notify_key = "c4n4ry-notify_key"
 notify_events = ["held", "rollout-paused"]
 notify_command = "sh -c 'echo password=c4n4ry-notify_command >&2; exit 1'"

@@ -248,6 +248,7 @@ VALUES = {
     "run_stop_signal": "SIGQUIT",
     "notify_events": ["blocked", "raised"],
     "notify_format": "teams",
+    "notify_proxy": "http://127.0.0.1:3128",
     "notify_url": "http://127.0.0.1/notifications",
     "version_url": "http://127.0.0.1/version",
     "steps": ["pip.package=x", "pip.venv=y"],

@@ -152,3 +152,16 @@ def serving(handler):
     app = web.Application()
     app.router.add_post("/", handler)
     return TestServer(app)
+
+
+@pytest.mark.asyncio
+async def test_a_receiver_is_reached_through_a_proxy():
+    targets = []
+
+    async def receive(request):
+        targets.append(request.raw_path)
+        return web.Response()
+
+    async with TestServer(web.Application()) as refusing, serving(receive) as proxy:
+        await send(notify_url=str(refusing.make_url("/")), notify_proxy=str(proxy.make_url("/")))
+        assert targets == [str(refusing.make_url("/"))]
