@@ -504,8 +504,8 @@ def _not_restorable(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout)
         raise RefusedError(
             f"{member.id} had {earlier}, but the cluster now acts at {record.acting}",
             rule=Rule.ACTING_RISEN,
-            hint="the older version may not be able to read newer data: roll out a newer version"
-            " instead",
+            hint="roll out a newer version instead; or, once no rollout is in progress, check the"
+            f" data and return: peerupgrade rollback {earlier}",
         )
     return tuple(sort_naturally(behind))
 
