@@ -44,7 +44,8 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
     bottom = top + row * count
     scale = (width - left - _RIGHT) / lasted_s
     began = (timeline.started_at or "")[:16].replace("T", " ")
-    details = f"{len(timeline.nodes)} nodes, {timeline.outcome or 'in progress'}, {began}Z"
+    nodes = "1 node" if len(timeline.nodes) == 1 else f"{len(timeline.nodes)} nodes"
+    details = f"{nodes}, {timeline.outcome or 'in progress'}, {began}Z"
 
     def bar(part: TimelinePart, y: float, height: float, look: str) -> str:
         x, length = left + part.from_s * scale, max(0.5, (part.to_s - part.from_s) * scale)
@@ -60,7 +61,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
 
     def axis() -> Iterator[str]:
         unit_s, unit = next((one for one in _UNITS if lasted_s >= 3 * one[0]), _UNITS[-1])
-        marks = max(1, (width - left) // _AXIS_MARK_WIDTH)
+        marks = max(3, (width - left) // _AXIS_MARK_WIDTH)
         step = max(1, ceil(round_step(lasted_s / unit_s / marks)))
         for number in range(0, int(lasted_s / unit_s) + 1, step):
             x = left + number * unit_s * scale

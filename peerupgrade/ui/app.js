@@ -90,10 +90,19 @@ function headers() {
 
 const textOf = ({ error, hint }) => [error, hint].filter(Boolean).join(": ");
 
+/** Read the JSON of a response. Anything else comes from a proxy. */
+async function jsonOf(response) {
+  if (response.headers.get("Content-Type")?.includes("json")) return response.json();
+  const problem = `a proxy answered with status ${response.status}`;
+  if (response.status !== 401) throw new Error(problem);
+  sessionStorage.removeItem("token"); // it has replaced the password of the proxy
+  throw new Error(`${problem}: its login uses the header Authorization, so let it send the node's token; in nginx: proxy_set_header Authorization "Bearer TOKEN"`);
+}
+
 async function call(path, body) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : {};
   const response = await fetch(path, { ...options, headers: { "Content-Type": "application/json", ...headers() } });
-  const answer = await response.json();
+  const answer = await jsonOf(response);
   if (!response.ok) throw Object.assign(new Error(textOf(answer)), { status: response.status });
   return answer;
 }
@@ -103,8 +112,8 @@ async function follow() {
   for (;;) {
     try {
       const response = await fetch("v1/board", { headers: headers() });
-      if ([401, 403].includes(response.status)) return askForToken(textOf(await response.json()), follow);
-      if (!response.ok) throw new Error((await response.json()).error);
+      if ([401, 403].includes(response.status)) return askForToken(textOf(await jsonOf(response)), follow);
+      if (!response.ok) throw new Error((await jsonOf(response)).error);
       state.members.clear();
       state.names = null;
       await read(response.body.pipeThrough(new TextDecoderStream()).getReader());
@@ -499,7 +508,7 @@ function draw() {
     const problem = state.lost || state.note;
     patch(byId("connection"), h("p", { id: "connection", role: "status", class: problem ? "lost" : "" }, problem || `Live from ${state.answeredBy}`));
     if (!state.cluster) return;
-    const { state: how, text } = state.headline;
+    const { state: how, text } = state.lost ? { state: "unknown", text: "The state of the cluster is not known" } : state.headline;
     byId("name").textContent = state.name;
     document.title = `${how === "urgent" ? "! " : ""}${state.name} - peerupgrade`;
     const parts = DRAWN[name]();

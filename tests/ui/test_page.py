@@ -322,3 +322,27 @@ def test_a_rollout_is_drawn(open_page, node, url):
     assert any(text.startswith("2 nodes, in progress, 2026-05-28") for text in texts)
     for step in ("drain", "install", "failed"):
         assert drawn.count(COLOURS[step]) == 2, step  # in the legend and in the row of a node
+
+
+def test_a_long_reason_does_not_break_the_words_beside_it(open_page, url):
+    entry = {"id": "1-0", "kind": "held", "by": "deployment", "inputs": "a long reason " * 60}
+    page = open_page(f"{url}/ui")
+    page.route("**/v1/history*", lambda route: route.fulfill(json={"entries": [entry]}))
+    page.click("text=History")
+    page.wait_for_selector("text=deployment")
+    assert page.evaluate(BROKEN_WORDS) == []
+
+
+@pytest.mark.parametrize(("status", "words"), [(502, "status 502"), (401, "header Authorization")])
+def test_an_error_of_a_proxy_is_explained(open_page, url, status, words):
+    page = open_page(f"{url}/ui")
+    page.route("**/v1/board", lambda route: route.fulfill(status=status, body="<html>"))
+    page.reload()
+    page.wait_for_selector(f"#connection:has-text('{words}')")
+
+
+def test_without_its_node_it_does_not_claim_to_know_the_state(open_page, node):
+    with serving(node) as (url, _):
+        page = open_page(f"{url}/ui")
+        page.wait_for_selector("#headline")
+    page.wait_for_selector("#headline:has-text('not known')")
