@@ -5,7 +5,7 @@ import pytest
 from peerupgrade.core.explain.why import find_blockers, without_false_alarms
 from peerupgrade.core.model.checks import Check, Sample, judge
 from peerupgrade.core.model.member import Health, Slot
-from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
 from tests.core.builders import V, member, record, snapshot
 
@@ -52,3 +52,14 @@ def test_a_check_that_collects_samples_is_normal_progress(sample, unreachable, n
     health = Health(*judge(Check(name="errors", at_most=1), [sample]))
     upgraded = member("a", "2.0", turn_progress=ended, health=health, gossip="127.0.0.1:1")
     assert list(urgent(upgraded, member("b"), unreachable=unreachable)) == needed
+
+
+@pytest.mark.parametrize(("age_ms", "offered"), [(1000, False), (60_000, True)])
+def test_without_gossip_a_step_that_has_just_begun_is_no_reason_to_exclude(age_ms, offered):
+    turn = Turn("3.10", "a", V("2.0"), 2000)
+    rollout = Rollout("3.9", V("2.0"), "ops", "", 1000, Strategy(), turns=(turn,))
+    running = TurnProgress(turn.id, V("2.0"), V("1.0"), TurnStep.INSTALL, TurnState.RUNNING)
+    installing = member("a", turn_progress=running, changed_at_ms=NOW_MS - age_ms)
+    found = find_blockers(snapshot(record(rollout=rollout), installing), NOW_MS)
+    shown = without_false_alarms(found, NOW_MS, ())
+    assert any("exclude" in one.remedy for one in shown) == offered

@@ -80,10 +80,11 @@ def without_false_alarms(
     """
     shown = []
     for one in blockers:
-        passing = one.code.has(Trait.PASSING) and now_ms < one.since_ms + _PASSES_WITHIN_MS
-        if passing and not one.is_passing:
+        is_new = now_ms < one.since_ms + _PASSES_WITHIN_MS
+        if is_new and one.code.has(Trait.PASSING) and not one.is_passing:
             action = f"wait a moment; if it lasts: {one.action.removeprefix('wait: ')}"
             one = replace(one, action=action, is_passing=True)  # noqa: PLW2901
+        passing = is_new and one.in_progress
         may_be_gone = one.may_be_gone and not passing and one.subject not in alive
         shown.append(replace(one, may_be_gone=may_be_gone))
     return shown
