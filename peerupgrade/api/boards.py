@@ -108,7 +108,7 @@ class _Latest:
             cluster=_timeless(cluster_response(report, status, gossip, members)),
             upgrade=_timeless(upgrade),
             why=_timeless(why),
-            headline=make_headline(why.blockers, upgrade.rollout),
+            headline=make_headline(why.blockers, upgrade.rollout, members),
             concerns=news(why.blockers or ()),
             members=tuple(members),
         )

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from peerupgrade.api.structs.board import Concern, Headline
 from peerupgrade.api.structs.cluster import Blocker
+from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.notifications import without_name
 from peerupgrade.core.model.names import join_names
@@ -61,7 +62,9 @@ def _concern(equal: Sequence[Blocker]) -> Concern:
     )
 
 
-def make_headline(blockers: Iterable[Blocker] | None, rollout: Rollout | None) -> Headline:
+def make_headline(
+    blockers: Iterable[Blocker] | None, rollout: Rollout | None, members: Iterable[Member] = ()
+) -> Headline:
     """Say whether an operator must act; `blockers`: None if they are not known."""
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
@@ -75,6 +78,8 @@ def make_headline(blockers: Iterable[Blocker] | None, rollout: Rollout | None) -
         parts.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
     if parts:
         return Headline(state="busy", text=f"In progress: {'; '.join(parts)}")
+    if names := [one.name for one in members if one.state == "unhealthy"]:  # they block nothing
+        return Headline(state="urgent", text=f"Action needed: unhealthy: {join_names(names)}")
     return Headline(state="well", text="All is well")
 
 

@@ -22,7 +22,7 @@ COLOURS = {
     "failed": "#c62828",
     "": "#9aa5b1",
 }
-_LEGEND = (*list(COLOURS)[:-1], "paused")
+_LEGEND = (*COLOURS, "paused")
 _STYLE = """
 text { font: 14px sans-serif; fill: #222 }
 text.name { font-size: 12px }
@@ -74,7 +74,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
             ' role="img">',
             f"<style>{_STYLE}</style>",
             draw_text(_MARGIN, 26, f"{cluster}: {timeline.title}", "title"),
-            draw_text(_MARGIN, 48, details),
+            draw_text(_MARGIN, 48, details, "name"),
             *legend,
             *(bar(one, top, bottom - top, 'class="paused"') for one in timeline.pauses),
             *axis(),
@@ -102,11 +102,11 @@ def _legend(width: int) -> tuple[list[str], int]:
     """Return the legend, in as many lines as it needs, and where it ends."""
     x, y, parts = _MARGIN, _LEGEND_TOP, list[str]()
     for name in _LEGEND:
-        length = 40 + 8 * len(name)
+        length = 40 + 8 * len(name or "other")
         if x + length > width:
             x, y = _MARGIN, y + _LINE
         look = f'fill="{COLOURS[name]}"' if name in COLOURS else 'class="paused"'
         parts.append(f'<rect x="{x}" y="{y - 12}" width="14" height="14" {look}/>')
-        parts.append(draw_text(x + 20, y, name))
+        parts.append(draw_text(x + 20, y, name or "other"))
         x += length
     return parts, y + _LINE

@@ -5,6 +5,7 @@
 const VIEWS = { now: "Now", rollout: "Rollout", raises: "Raises", data: "Data", history: "History" };
 const NAMES_MAX = 80; // more nodes are shown without their names
 const ROWS_MAX = 100;
+const WHY_CHARS_MAX = 240; // the entry's own page has the rest
 const NODES_MAX = 25; // more are found by their name
 const RETRY_MS = 2000;
 const DRAW_MS = 5000; // the time goes on, even if nothing happens
@@ -285,7 +286,8 @@ function versionOrder() {
 
 /** Show one member in its cell; most members have not changed since the last time. */
 function fill(cell, member, order, named) {
-  const version = state.urgent.has(member.name) ? "urgent" : `v${order.get(member.installed) ?? 4}`;
+  const hasFailed = member.state === "unhealthy" && !state.upgrade?.rollout;
+  const version = hasFailed || state.urgent.has(member.name) ? "urgent" : `v${order.get(member.installed) ?? 4}`;
   if (cell.member === member && cell.version === version) return;
   const mark = version === "urgent" ? "!" : isDown(member) ? "\u2026" : "";
   Object.assign(cell, { member, version });
@@ -361,7 +363,8 @@ function filterField(label) {
 
 /** The nodes of a rollout; in a large one, those that are done are only in the timeline. */
 function rolloutTable(members) {
-  const shown = members.length > NODES_MAX ? members.filter((one) => one.state !== "done").slice(0, NODES_MAX) : members;
+  const rank = (one) => (state.urgent.has(one.name) ? 0 : one.state === "in_progress" ? 1 : 2);
+  const shown = members.length > NODES_MAX ? members.filter((one) => one.state !== "done").sort((a, b) => rank(a) - rank(b)).slice(0, NODES_MAX) : members;
   const step = (one) => (one.step_state === "ended" ? `${one.step}d` : `${one.step} ${words(one.step_state)}${one.attempt > 1 ? `, attempt ${one.attempt}` : ""}`);
   return [table(["Node", "State", "Step", "For", "Note"], shown.map((one) => [
     one.name, words(one.state), one.step && ["in_progress", "waiting"].includes(one.state) ? step(one) : "",
@@ -397,7 +400,7 @@ const DRAWN = {
         ["Time left", rollout.remaining_s && `about ${span(rollout.remaining_s)}`], ["Paused", rollout.pause && `for ${since(rollout.pause.at_ms)}, by ${rollout.pause.by}`], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]]),
       h("p", {}, h("progress", { max: rollout.total, value: rollout.done, "aria-label": "Nodes done" })),
       buttons(rollout.pause ? actionButton("resume") : actionButton("pause"), actionButton("abort")),
-      warnings.map((text) => h("p", {}, `Note: ${text}`)), concerns(), timeline(), h("h2", {}, "Nodes, in their order"),
+      concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(), h("h2", {}, "Nodes, in their order"),
       rolloutTable(rollout.members),
       h("p", { class: "dim" }, `Options: ${chosen.map(([name, value]) => `${words(name)} ${value}`).join(", ")}`), ended,
     ];
@@ -437,7 +440,8 @@ const DRAWN = {
     const chosen = view().detail;
     const wanted = state.filter.toLowerCase();
     const found = state.history.filter((one) => chosen ? one.id === chosen : `${one.kind} ${one.by} ${one.inputs}`.toLowerCase().includes(wanted));
-    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, one.inputs]);
+    const why = ({ id, inputs }) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
+    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one)]);
     return [
       chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : h("p", {}, filterField("Find entries")),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),

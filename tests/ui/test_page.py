@@ -329,7 +329,8 @@ def test_a_long_reason_does_not_break_the_words_beside_it(open_page, url):
     page = open_page(f"{url}/ui")
     page.route("**/v1/history*", lambda route: route.fulfill(json={"entries": [entry]}))
     page.click("text=History")
-    page.wait_for_selector("text=deployment")
+    page.click("text=show all")
+    page.wait_for_selector(f"text={entry['inputs']}")
     assert page.evaluate(BROKEN_WORDS) == []
 
 

@@ -119,7 +119,9 @@ class TopScreen:
 
     def _head(self) -> Iterator[Text]:
         answers, old_s = self.answers, time.monotonic() - self.answers.at_s
-        headline = make_headline(answers.why.blockers, answers.upgrade.rollout)
+        headline = make_headline(
+            answers.why.blockers, answers.upgrade.rollout, answers.members.members
+        )
         name = f"{plain(answers.cluster_name)}: " if answers.cluster_name else ""
         yield Text(
             f"{name}{plain(headline.text)}",
@@ -212,7 +214,7 @@ def _rows(answers: Answers) -> list[_Row]:
     }
 
     def style(member: Member) -> str:
-        if member.name in urgent:
+        if member.name in urgent or (member.state == "unhealthy" and rollout is None):
             return _BAD
         return _GOOD if member.state == "serving" else _BUSY
 
