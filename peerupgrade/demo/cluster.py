@@ -85,6 +85,11 @@ class DemoNode:
         """Return the options of the agent."""
         service = [sys.executable, "-m", "peerupgrade.demo.service"]
         version, drained = (shlex.quote(str(self.home / name)) for name in ("VERSION", "drained"))
+        beside = {"run-listen": f"127.0.0.1:{self.port}", "health-url": f"{self.url}/readyz"}
+        balanced = {
+            "drain-command": _shell(f"touch {drained}; sleep {_DRAIN_S}"),
+            "undrain-command": f"rm -f {drained}",
+        }
         return {
             "name": self.name,
             "cluster": cluster,
@@ -96,9 +101,8 @@ class DemoNode:
             "installed-command": f"cat {version}",
             "run": f"{shlex.join(service)} {{version}} {cluster} {shlex.quote(str(self.home))}"
             f" {self.port}",
-            "drain-command": _shell(f"touch {drained}; sleep {_DRAIN_S}"),
             "install-command": _shell(f"echo $PEERUPGRADE_VERSION >{version}"),
-            "undrain-command": f"rm -f {drained}",
+            **(beside if nodes == 1 else balanced),
         }
 
     def check(self) -> None:
@@ -186,7 +190,7 @@ class DemoCluster:
 
     def next_node(self) -> DemoNode:
         """Choose the node for the next request, as a load balancer does."""
-        available = [node for node in self.nodes if node.is_available]
+        available = [node for node in self.nodes if node.is_available or len(self.nodes) == 1]
         if not available:
             raise DemoError("no node accepts requests")
         node = available[next(self._turns) % len(available)]

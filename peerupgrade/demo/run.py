@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
-from aiohttp import ClientSession, ClientTimeout
+from aiohttp import ClientSession, ClientTimeout, TCPConnector
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.demo.cluster import NEW, OLD, DemoCluster, DemoError
@@ -24,7 +24,7 @@ from peerupgrade.demo.load import LoadGenerator
 from peerupgrade.demo.result import DemoResult
 from peerupgrade.demo.screen import DemoScreen
 from peerupgrade.demo.service import member_name, member_names
-from peerupgrade.errors import ExitCode
+from peerupgrade.errors import ConfigError, ExitCode
 
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _BEFORE_S, _AFTER_S = 1.0, 1.0  # normal operation before and after the upgrade
@@ -53,7 +53,12 @@ def run_demo(*, nodes: int, as_json: bool, kill_master: bool, keep: bool, manual
 
     Returns:
         The exit code: 0 only if everything was right.
+
+    Raises:
+        ConfigError: the options need more nodes.
     """
+    if nodes == 1 and (kill_master or manual):
+        raise ConfigError("--kill-master and --manual need several nodes", hint="give --nodes 2")
     return asyncio.run(_run(_Options(nodes, as_json, kill_master, keep, manual)))
 
 
@@ -89,7 +94,8 @@ class _Demo:
         store = await enter(EmbeddedServer(home / "store"))
         for name in [name for name in os.environ if name.startswith("PEERUPGRADE_")]:
             del os.environ[name]  # settings for other nodes
-        session = await enter(ClientSession(timeout=ClientTimeout(5.0)))
+        connector = TCPConnector(force_close=options.nodes == 1)  # a refused connection must show
+        session = await enter(ClientSession(connector=connector, timeout=ClientTimeout(5.0)))
         self._cluster = cluster = DemoCluster(home, store.url, session, options.nodes)
         stack.push_async_callback(cluster.stop)
         self._load = load = LoadGenerator(session, cluster)
@@ -109,7 +115,8 @@ class _Demo:
         cluster, load, options, say = self._cluster, self._load, self._options, self._screen.say
         async with asyncio.TaskGroup() as group:
             watching = group.create_task(cluster.watch())
-            say(f"starting {options.nodes} nodes; each runs release {OLD} of a small web service")
+            nodes = f"{options.nodes} nodes; each" if options.nodes > 1 else "a single node; it"
+            say(f"starting {nodes} runs release {OLD} of a small web service")
             await cluster.start()
             say("a client starts to write and read notes through all nodes")
             loading = group.create_task(load.run())

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import sys
 from importlib import import_module
 from pathlib import Path
@@ -23,6 +24,7 @@ from peerupgrade.settings import Settings
 
 COLLECTION = "notes"
 _RETRY_S, _ATTEMPTS = 0.01, 200
+_HAS_SOCKET = "LISTEN_FDS" in os.environ  # from the agent; then two releases run side by side
 
 
 def member_name(node: str) -> str:
@@ -93,7 +95,9 @@ async def _serve(node: Node, app: web.Application, port: int) -> None:
     async with node:
         await runner.setup()
         try:
-            await web.TCPSite(runner, "127.0.0.1", port).start()
+            address = ("127.0.0.1", port)
+            listening = socket.socket(fileno=3) if _HAS_SOCKET else socket.create_server(address)
+            await web.SockSite(runner, listening).start()
             tasks = [asyncio.create_task(work) for work in (stopped.wait(), node.wait_ended())]
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in tasks:
@@ -106,14 +110,15 @@ def main() -> None:
     """Run the release of the first argument."""
     version, cluster, home, port = sys.argv[1:]
     release = import_module(f"peerupgrade.demo.releases.v{version.partition('.')[0]}")
+    suffix = f"-{version}" if _HAS_SOCKET and version != "1.0" else ""
     settings = Settings(
-        name=member_name(Path(home).name),
+        name=member_name(Path(home).name) + suffix,
         cluster=cluster,
         installed=version,
         store=os.environ["PEERUPGRADE_STORE"],
-        state_dir=f"{home}/notes",
+        state_dir=f"{home}/notes{suffix}",
         quarantine_s=1.0,
-        on_stop="stay",
+        on_stop="leave" if _HAS_SOCKET else "stay",
         stop_timeout_s=3.0,
     )
     node = Node(settings)
