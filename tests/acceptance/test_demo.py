@@ -26,11 +26,11 @@ def start(tmp_path):
     """Start demos whose files are in the test's directory."""
     started = []
 
-    def start_one(*options, **variables):
+    def start_one(*options, nodes=NODES, **variables):
         env = {**os.environ, "TMPDIR": str(tmp_path), **variables}
         env.pop("XDG_RUNTIME_DIR", None)
         demo = subprocess.Popen(
-            [sys.executable, "-m", "peerupgrade", "demo", "--nodes", str(NODES), *options],
+            [sys.executable, "-m", "peerupgrade", "demo", "--nodes", str(nodes), *options],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -156,3 +156,11 @@ def test_a_killed_demo_leaves_no_process(start):
     processes = descendants(demo.pid)
     demo.kill()
     wait_until(lambda: not any(is_alive(pid) for pid in processes))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="run_listen needs Linux")
+def test_a_single_node_is_upgraded_without_a_failed_request(start):
+    said = outcome(start("--json", nodes=1), 0)
+    assert said["operating"] == {"n1": "2.0"}
+    assert said["requests"]["served"] > 0
+    assert said["requests"]["failed"] == 0

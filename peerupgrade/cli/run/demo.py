@@ -10,7 +10,7 @@ from cyclopts.validators import Number
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.output import AsJson
 
-_COUNT = Number(gte=2, lte=50)
+_COUNT = Number(gte=1, lte=50)
 
 
 def _switch(text: str) -> Parameter:
@@ -29,7 +29,8 @@ def demo(
     """Upgrade a small cluster on this machine, node by node, and show each step.
 
     The cluster upgrades itself, as with `upgrade start`. With --manual the software
-    is replaced from outside, and the cluster follows.
+    is replaced from outside, and the cluster follows. With --nodes 1 there is no load
+    balancer: the new release starts beside the old one, and takes over its port.
 
     Examples:
         peerupgrade demo --nodes 7 --kill-master
