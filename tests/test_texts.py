@@ -28,6 +28,7 @@ OWN_FILES = {
     "adapters/keyring_file.py": "decodes the file with `texts` after a check of its mode",
     "adapters/redis/scripts.py": "Lua scripts",
     "agent/descendants.py": "/proc",
+    "agent/health_probes.py": "/proc",
     "agent/left_running.py": "its record of a program",
     "agent/lookup.py": "the first line of a program, as the kernel reads it",
     "agent/output_log.py": "the log that it has written",
