@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 
 from peerupgrade.api.structs.board import Concern, Headline
+from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
+from peerupgrade.core.explain.notifications import without_name
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.reasons.rollout import RolloutCode
 
@@ -26,10 +27,7 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Combine blockers that differ only in their node; the most urgent ones come first."""
     groups: dict[tuple[object, ...], list[Blocker]] = {}
     for one in blockers:
-        text = f"{one.evidence}\n{one.remedy}"
-        if one.subject:  # as a whole word: a node may be called "a"
-            text = re.sub(rf"(?<![\w-]){re.escape(one.subject)}(?![\w-])", "\0", text)
-        key = (one.code, one.in_progress, text)
+        key = (one.code, one.in_progress, without_name(one.subject, one.evidence, one.remedy))
         groups.setdefault(key, []).append(one)
     return tuple(sorted(map(_concern, groups.values()), key=_rank))
 
@@ -64,7 +62,9 @@ def _concern(equal: Sequence[Blocker]) -> Concern:
     )
 
 
-def make_headline(blockers: Iterable[Blocker] | None, rollout: Rollout | None) -> Headline:
+def make_headline(
+    blockers: Iterable[Blocker] | None, rollout: Rollout | None, members: Iterable[Member] = ()
+) -> Headline:
     """Say whether an operator must act; `blockers`: None if they are not known."""
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
@@ -78,6 +78,8 @@ def make_headline(blockers: Iterable[Blocker] | None, rollout: Rollout | None) -
         parts.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
     if parts:
         return Headline(state="busy", text=f"In progress: {'; '.join(parts)}")
+    if names := [one.name for one in members if one.state == "unhealthy"]:  # they block nothing
+        return Headline(state="urgent", text=f"Action needed: unhealthy: {join_names(names)}")
     return Headline(state="well", text="All is well")
 
 

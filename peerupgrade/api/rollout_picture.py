@@ -22,7 +22,7 @@ COLOURS = {
     "failed": "#c62828",
     "": "#9aa5b1",
 }
-_LEGEND = (*list(COLOURS)[:-1], "paused")
+_LEGEND = (*COLOURS, "paused")
 _STYLE = """
 text { font: 14px sans-serif; fill: #222 }
 text.name { font-size: 12px }
@@ -44,7 +44,8 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
     bottom = top + row * count
     scale = (width - left - _RIGHT) / lasted_s
     began = (timeline.started_at or "")[:16].replace("T", " ")
-    details = f"{len(timeline.nodes)} nodes, {timeline.outcome or 'in progress'}, {began}Z"
+    nodes = "1 node" if len(timeline.nodes) == 1 else f"{len(timeline.nodes)} nodes"
+    details = f"{nodes}, {timeline.outcome or 'in progress'}, {began}Z"
 
     def bar(part: TimelinePart, y: float, height: float, look: str) -> str:
         x, length = left + part.from_s * scale, max(0.5, (part.to_s - part.from_s) * scale)
@@ -60,7 +61,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
 
     def axis() -> Iterator[str]:
         unit_s, unit = next((one for one in _UNITS if lasted_s >= 3 * one[0]), _UNITS[-1])
-        marks = max(1, (width - left) // _AXIS_MARK_WIDTH)
+        marks = max(3, (width - left) // _AXIS_MARK_WIDTH)
         step = max(1, ceil(round_step(lasted_s / unit_s / marks)))
         for number in range(0, int(lasted_s / unit_s) + 1, step):
             x = left + number * unit_s * scale
@@ -73,7 +74,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
             ' role="img">',
             f"<style>{_STYLE}</style>",
             draw_text(_MARGIN, 26, f"{cluster}: {timeline.title}", "title"),
-            draw_text(_MARGIN, 48, details),
+            draw_text(_MARGIN, 48, details, "name"),
             *legend,
             *(bar(one, top, bottom - top, 'class="paused"') for one in timeline.pauses),
             *axis(),
@@ -101,11 +102,11 @@ def _legend(width: int) -> tuple[list[str], int]:
     """Return the legend, in as many lines as it needs, and where it ends."""
     x, y, parts = _MARGIN, _LEGEND_TOP, list[str]()
     for name in _LEGEND:
-        length = 40 + 8 * len(name)
+        length = 40 + 8 * len(name or "other")
         if x + length > width:
             x, y = _MARGIN, y + _LINE
         look = f'fill="{COLOURS[name]}"' if name in COLOURS else 'class="paused"'
         parts.append(f'<rect x="{x}" y="{y - 12}" width="14" height="14" {look}/>')
-        parts.append(draw_text(x + 20, y, name))
+        parts.append(draw_text(x + 20, y, name or "other"))
         x += length
     return parts, y + _LINE

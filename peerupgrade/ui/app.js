@@ -5,6 +5,7 @@
 const VIEWS = { now: "Now", rollout: "Rollout", raises: "Raises", data: "Data", history: "History" };
 const NAMES_MAX = 80; // more nodes are shown without their names
 const ROWS_MAX = 100;
+const WHY_CHARS_MAX = 240; // the entry's own page has the rest
 const NODES_MAX = 25; // more are found by their name
 const RETRY_MS = 2000;
 const DRAW_MS = 5000; // the time goes on, even if nothing happens
@@ -90,10 +91,19 @@ function headers() {
 
 const textOf = ({ error, hint }) => [error, hint].filter(Boolean).join(": ");
 
+/** Read the JSON of a response. Anything else comes from a proxy. */
+async function jsonOf(response) {
+  if (response.headers.get("Content-Type")?.includes("json")) return response.json();
+  const problem = `a proxy answered with status ${response.status}`;
+  if (response.status !== 401) throw new Error(problem);
+  sessionStorage.removeItem("token"); // it has replaced the password of the proxy
+  throw new Error(`${problem}: its login uses the header Authorization, so let it send the node's token; in nginx: proxy_set_header Authorization "Bearer TOKEN"`);
+}
+
 async function call(path, body) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : {};
   const response = await fetch(path, { ...options, headers: { "Content-Type": "application/json", ...headers() } });
-  const answer = await response.json();
+  const answer = await jsonOf(response);
   if (!response.ok) throw Object.assign(new Error(textOf(answer)), { status: response.status });
   return answer;
 }
@@ -103,8 +113,8 @@ async function follow() {
   for (;;) {
     try {
       const response = await fetch("v1/board", { headers: headers() });
-      if ([401, 403].includes(response.status)) return askForToken(textOf(await response.json()), follow);
-      if (!response.ok) throw new Error((await response.json()).error);
+      if ([401, 403].includes(response.status)) return askForToken(textOf(await jsonOf(response)), follow);
+      if (!response.ok) throw new Error((await jsonOf(response)).error);
       state.members.clear();
       state.names = null;
       await read(response.body.pipeThrough(new TextDecoderStream()).getReader());
@@ -276,7 +286,8 @@ function versionOrder() {
 
 /** Show one member in its cell; most members have not changed since the last time. */
 function fill(cell, member, order, named) {
-  const version = state.urgent.has(member.name) ? "urgent" : `v${order.get(member.installed) ?? 4}`;
+  const hasFailed = member.state === "unhealthy" && !state.upgrade?.rollout;
+  const version = hasFailed || state.urgent.has(member.name) ? "urgent" : `v${order.get(member.installed) ?? 4}`;
   if (cell.member === member && cell.version === version) return;
   const mark = version === "urgent" ? "!" : isDown(member) ? "\u2026" : "";
   Object.assign(cell, { member, version });
@@ -352,7 +363,8 @@ function filterField(label) {
 
 /** The nodes of a rollout; in a large one, those that are done are only in the timeline. */
 function rolloutTable(members) {
-  const shown = members.length > NODES_MAX ? members.filter((one) => one.state !== "done").slice(0, NODES_MAX) : members;
+  const rank = (one) => (state.urgent.has(one.name) ? 0 : one.state === "in_progress" ? 1 : 2);
+  const shown = members.length > NODES_MAX ? members.filter((one) => one.state !== "done").sort((a, b) => rank(a) - rank(b)).slice(0, NODES_MAX) : members;
   const step = (one) => (one.step_state === "ended" ? `${one.step}d` : `${one.step} ${words(one.step_state)}${one.attempt > 1 ? `, attempt ${one.attempt}` : ""}`);
   return [table(["Node", "State", "Step", "For", "Note"], shown.map((one) => [
     one.name, words(one.state), one.step && ["in_progress", "waiting"].includes(one.state) ? step(one) : "",
@@ -388,7 +400,7 @@ const DRAWN = {
         ["Time left", rollout.remaining_s && `about ${span(rollout.remaining_s)}`], ["Paused", rollout.pause && `for ${since(rollout.pause.at_ms)}, by ${rollout.pause.by}`], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]]),
       h("p", {}, h("progress", { max: rollout.total, value: rollout.done, "aria-label": "Nodes done" })),
       buttons(rollout.pause ? actionButton("resume") : actionButton("pause"), actionButton("abort")),
-      warnings.map((text) => h("p", {}, `Note: ${text}`)), concerns(), timeline(), h("h2", {}, "Nodes, in their order"),
+      concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(), h("h2", {}, "Nodes, in their order"),
       rolloutTable(rollout.members),
       h("p", { class: "dim" }, `Options: ${chosen.map(([name, value]) => `${words(name)} ${value}`).join(", ")}`), ended,
     ];
@@ -428,7 +440,8 @@ const DRAWN = {
     const chosen = view().detail;
     const wanted = state.filter.toLowerCase();
     const found = state.history.filter((one) => chosen ? one.id === chosen : `${one.kind} ${one.by} ${one.inputs}`.toLowerCase().includes(wanted));
-    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, one.inputs]);
+    const why = ({ id, inputs }) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
+    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one)]);
     return [
       chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : h("p", {}, filterField("Find entries")),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),
@@ -499,7 +512,7 @@ function draw() {
     const problem = state.lost || state.note;
     patch(byId("connection"), h("p", { id: "connection", role: "status", class: problem ? "lost" : "" }, problem || `Live from ${state.answeredBy}`));
     if (!state.cluster) return;
-    const { state: how, text } = state.headline;
+    const { state: how, text } = state.lost ? { state: "unknown", text: "The state of the cluster is not known" } : state.headline;
     byId("name").textContent = state.name;
     document.title = `${how === "urgent" ? "! " : ""}${state.name} - peerupgrade`;
     const parts = DRAWN[name]();
