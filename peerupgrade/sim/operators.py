@@ -93,6 +93,10 @@ def _remove(world: World, blocker: Blocker, refused: Collection[str]) -> None:
             _restart(world, blocker.subject)
         case RolloutCode.DRAINED if blocker.subject in refused:
             pass  # what the node says is followed below; a restart would lose it
+        case RolloutCode.STEP_MANUAL if blocker.subject in refused and not _is_upgrading(
+            world, world.machines[blocker.subject]
+        ):
+            _exclude_old_self(world, blocker.subject)  # its agent has ended, and has said why
         case DataCode.PARKED:
             world.execute(Resolve(COLLECTION, "", "retry", "operator"), "operator")
         case _:
