@@ -19,7 +19,7 @@ from peerupgrade.core.model.checks import Check, Sample, judge
 from peerupgrade.core.model.member import HealthState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import TurnState
-from peerupgrade.core.rollout.members import version_replaced
+from peerupgrade.core.rollout.members import is_work_of
 
 _COMPARED = 3  # nodes without the new version that are measured, too
 
@@ -63,7 +63,7 @@ class Judgement:
         if rollout.rollback or membership.config.id in leaves:
             return ""
         has_it = membership.config.installed.satisfies(rollout.version)
-        return progress.turn if has_it and version_replaced(rollout, progress) else ""
+        return progress.turn if has_it and is_work_of(rollout, progress) else ""
 
     def measure(self) -> list[Effect]:
         """Measure all checks."""

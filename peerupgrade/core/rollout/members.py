@@ -112,12 +112,12 @@ def has_version_back(rollout: Rollout, member: Member) -> bool:
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
     """Sort key of the upgrade or task in this rollout, newest first; () if there was none."""
     progress = member.turn_progress
-    if progress is None or not _has_changed(rollout, progress):
+    if progress is None or not is_work_of(rollout, progress):
         return ()
     return tuple(-number for number in parse_id(progress.turn))  # mutant: turn order
 
 
-def _has_changed(rollout: Rollout, progress: TurnProgress | None) -> bool:
+def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
     """True if a member's latest upgrade or task is the work of this rollout."""
     if progress is None or rollout.task:
         return _is_in(rollout, progress)
@@ -208,7 +208,7 @@ def upgraded_members(snapshot: Snapshot) -> Sequence[Member]:
         member
         for member in snapshot.members.values()
         if member.id not in under_way
-        and _has_changed(rollout, member.turn_progress)
+        and is_work_of(rollout, member.turn_progress)
         and member.installed.satisfies(version)
         and member.id not in rollout.skipped_set
     ]
@@ -236,7 +236,7 @@ def failed_after_upgrade(
 
 def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
     """List all members that this rollout has upgraded, including skipped ones."""
-    return [one for one in snapshot.members.values() if _has_changed(rollout, one.turn_progress)]
+    return [one for one in snapshot.members.values() if is_work_of(rollout, one.turn_progress)]
 
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:
