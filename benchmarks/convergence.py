@@ -24,7 +24,7 @@ from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers import etcd, same_work
 from benchmarks.pictures import Samples
-from peerupgrade.loadtest.cluster import ALONE_MAX, PROCESSES, StorePlace, form, store_place
+from peerupgrade.loadtest.crowd import ALONE_MAX, PROCESSES, StorePlace, form, store_place
 from peerupgrade.loadtest.processes import WorkerProcess
 from peerupgrade.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
 

@@ -2,6 +2,6 @@
 
 from functools import partial
 
-from peerupgrade.loadtest import cluster
+from peerupgrade.loadtest import crowd
 
-gathered = partial(cluster.gathered, module="benchmarks.nodes")
+gathered = partial(crowd.gathered, module="benchmarks.nodes")

@@ -18,7 +18,7 @@ from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.nodes import STEPS
 from benchmarks.peers import ansible
-from peerupgrade.loadtest.cluster import Crowd, StorePlace, begin, form, store_place
+from peerupgrade.loadtest.crowd import Crowd, StorePlace, begin, form, store_place
 from peerupgrade.loadtest.processes import workers
 
 ABOUT = "a rollout whose steps do nothing: time, load and growth, and Ansible for ten nodes"

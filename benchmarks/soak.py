@@ -14,7 +14,7 @@ from collections.abc import Sequence
 
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, percentile
-from peerupgrade.loadtest.cluster import PROCESSES, Crowd, begin, form, store_place
+from peerupgrade.loadtest.crowd import PROCESSES, Crowd, begin, form, store_place
 from peerupgrade.loadtest.raises import one_raise
 
 ABOUT = "one hour of continuous upgrades: growth of memory, files and tasks"

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.peers import end, free_port, next_line
-from peerupgrade.loadtest.cluster import memory
+from peerupgrade.loadtest.crowd import memory
 
 _START_S = 30.0
 _POLL_S = 0.02

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from peerupgrade.api.concerns import make_headline, news
+from peerupgrade.api.concerns import make_headline, shown_concerns
 from peerupgrade.api.responses import (
     cluster_response,
     freshness,
@@ -113,7 +113,7 @@ class _Latest:
             upgrade=_timeless(upgrade),
             why=_timeless(why),
             headline=make_headline(why.blockers, upgrade.rollout, members),
-            concerns=news(why.blockers or ()),
+            concerns=shown_concerns(why.blockers or ()),
             members=tuple(members),
         )
         changes: dict[str, Any] = {

@@ -32,7 +32,7 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     return tuple(sorted(map(_concern, groups.values()), key=_rank))
 
 
-def news(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
+def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Return the concerns without a rollout itself, which the headline already tells."""
     return find_concerns(one for one in blockers if one.code != RolloutCode.ROLLOUT)
 
@@ -68,7 +68,7 @@ def make_headline(
     """Say whether an operator must act; `blockers`: None if they are not known."""
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
-    concerns = news(blockers)
+    concerns = shown_concerns(blockers)
     if concerns and concerns[0].urgent:
         more = sum(one.urgent for one in concerns) - 1
         also = f"; and {more} more" if more else ""

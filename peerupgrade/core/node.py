@@ -155,7 +155,7 @@ class NodeCore:
         effects = self.membership.check_lease(now)
         if self.mastership.must_step_down(now):
             effects += self.mastership.resign(now, 0.0)
-            effects += self._follow_mastership(now, durable=True)
+            effects += self._reconcile_mastership(now, durable=True)
         effects += self._dispatch(now, event)
         if self.gossip is not None and self.gossip.condition_changes != self._condition_changes:
             self._condition_changes = self.gossip.condition_changes
@@ -163,17 +163,17 @@ class NodeCore:
         durable = True
         if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
             durable = event.reply.durable
-        effects += self._follow_mastership(now, durable)
+        effects += self._reconcile_mastership(now, durable)
         if self.node_upgrade.running is None:  # R34
-            effects += self.preparation.follow()
-        effects += self.node_upgrade.follow(now)
-        effects += self.judgement.follow(now)
+            effects += self.preparation.reconcile()
+        effects += self.node_upgrade.reconcile(now)
+        effects += self.judgement.reconcile(now)
         if self.converter.formats:
             record = self.membership.persisted_state.record
             due = self.membership.origin if self.converter.is_due(record) else None
-            effects += self.converter.follow(now, due, record)
+            effects += self.converter.reconcile(now, due, record)
         if self.gossip is not None:
-            effects += self._follow_membership(now, self.gossip)
+            effects += self._reconcile_gossip(now, self.gossip)
         return effects
 
     def clone(self, rng: Rng) -> NodeCore:
@@ -206,7 +206,7 @@ class NodeCore:
             if heartbeat.condition is Condition.ALIVE and heartbeat.installed != installed
         ]
 
-    def _follow_mastership(self, now: float, durable: bool) -> list[Effect]:
+    def _reconcile_mastership(self, now: float, durable: bool) -> list[Effect]:
         """Keep membership, election and master consistent."""
         view = self.membership.view
         known = view.record if view is not None else None
@@ -460,7 +460,7 @@ class NodeCore:
             case _:
                 assert_never(timer)
 
-    def _follow_membership(self, now: float, gossip: Gossip) -> list[Effect]:
+    def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
         """Keep gossip consistent with the membership and the record of this node."""
         membership = self.membership
         if not membership.registered:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from peerupgrade.loadtest.cluster import Crowd
+from peerupgrade.loadtest.crowd import Crowd
 
 
 class RaiseStage(NamedTuple):

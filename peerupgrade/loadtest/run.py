@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from peerupgrade.loadtest.cluster import StoreFacts, form, gathered, store_place
+from peerupgrade.loadtest.crowd import StoreFacts, form, gathered, store_place
 from peerupgrade.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
 
 # Called with what is done now, and the completed share of the test.

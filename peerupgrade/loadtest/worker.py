@@ -27,7 +27,7 @@ from peerupgrade.core.messages.replies import Admitted, Claimed, Done, Failed, R
 from peerupgrade.core.messages.requests import Admit, Commit, Report, Request
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
-from peerupgrade.loadtest.cluster import is_in_memory
+from peerupgrade.loadtest.crowd import is_in_memory
 from peerupgrade.loadtest.processes import run_worker
 from peerupgrade.loadtest.two_phase import BareNodes
 from peerupgrade.ports import Bus, Disk, Store

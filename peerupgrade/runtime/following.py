@@ -14,7 +14,7 @@ from peerupgrade.core.messages.broadcasts import (
     MemberChanged,
     Subscribed,
 )
-from peerupgrade.core.messages.news import with_acknowledgements, with_changes
+from peerupgrade.core.messages.member_changes import with_acknowledgements, with_changes
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
 

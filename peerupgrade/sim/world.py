@@ -188,9 +188,9 @@ class World(Kernel):
             self.narrate(of_effect(machine.name, effect))
         self.observe(self, EffectEmitted(machine, effect))
         if isinstance(effect, Operate):
-            self.programs.follow(machine, runs=effect.version is not None)
+            self.programs.update(machine, runs=effect.version is not None)
         elif effect.event is EventName.UNCONFIRMED:
-            self.programs.follow(machine, runs=True)
+            self.programs.update(machine, runs=True)
 
     def _in_application(
         self,
@@ -213,7 +213,7 @@ class World(Kernel):
         self, machine: Machine, effect: RunTurnStep | StopTurnStep | RunProbes | MeasureChecks
     ) -> None:
         if isinstance(effect, RunTurnStep | StopTurnStep):
-            self.turns.follow(machine, effect)
+            self.turns.perform(machine, effect)
             return
         result: Input
         if isinstance(effect, RunProbes):

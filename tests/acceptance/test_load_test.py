@@ -16,7 +16,7 @@ from peerupgrade.cli import main
 from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
 from peerupgrade.loadtest import report
-from peerupgrade.loadtest.cluster import StorePlace
+from peerupgrade.loadtest.crowd import StorePlace
 from peerupgrade.loadtest.run import LoadTestResult
 from tests.support.waiting import wait_until
 

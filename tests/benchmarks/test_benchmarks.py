@@ -14,7 +14,7 @@ from benchmarks.frame import Benchmark, Goal, Run, benchmarks, percentile
 from benchmarks.gossip import _all_failed, _counts, _our_changes, our_cluster
 from benchmarks.results import chance, compare, keep
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.loadtest.cluster import form, store_place
+from peerupgrade.loadtest.crowd import form, store_place
 
 
 @pytest.fixture(autouse=True)

@@ -89,10 +89,10 @@ def orders(effects):
 
 def test_an_upgraded_node_is_judged_until_the_rollout_ends():
     node = judged()
-    assert orders(node.follow(0.0)) == [MeasureChecks(1, "a")]
+    assert orders(node.reconcile(0.0)) == [MeasureChecks(1, "a")]
     health = node.membership.health
     assert health == Health(UNKNOWN, "errors has 0 of 3 samples", required=True)
-    assert node.follow(1.0) == []
+    assert node.reconcile(1.0) == []
     for call in (1, 2, 3):
         effects = node.measured(call * 5.0, call, {"errors": Sample(0.0)})
         (timer,) = (effect for effect in effects if isinstance(effect, SetTimer))
@@ -105,7 +105,7 @@ def test_an_upgraded_node_is_judged_until_the_rollout_ends():
         node.measure()
     assert node.membership.health.note.endswith("more than 0.1")
     during(node, None)
-    node.follow(60.0)
+    node.reconcile(60.0)
     assert node.membership.health.state is HEALTHY
     assert node.measured(61.0, 10, {"errors": Sample(1.0)}) == []
 
@@ -119,7 +119,7 @@ def test_an_upgraded_node_is_judged_until_the_rollout_ends():
     ],
 )
 def test_a_node_that_this_rollout_has_not_upgraded_is_not_judged(changes):
-    assert judged(**changes).follow(0.0) == []
+    assert judged(**changes).reconcile(0.0) == []
 
 
 def test_the_first_report_after_the_upgrade_says_that_the_node_is_judged():
@@ -127,7 +127,7 @@ def test_the_first_report_after_the_upgrade_says_that_the_node_is_judged():
     disk = node.membership.disk
     ended = replace(disk.saved.turn_progress, state=TurnState.ENDED)
     node.membership.save_turn_progress(ended)
-    node.follow(0.0)
+    node.reconcile(0.0)
     assert disk.saved.turn_progress.state is TurnState.RUNNING
     assert node.membership.health.state is UNKNOWN
 
@@ -136,13 +136,13 @@ def test_a_node_that_leaves_the_rollout_is_not_judged():
     for change in ({"skipped": ("a",)}, {"rolling_back": ("a",)}, {"rollback": True}):
         node = judged()
         during(node, replace(ROLLOUT, **change))
-        assert node.follow(0.0) == []
+        assert node.reconcile(0.0) == []
 
 
 def test_some_other_nodes_are_measured_to_compare():
     node = judged()
     node.checks = (replace(ERRORS, at_most_times=2.0),)
-    assert orders(node.follow(0.0)) == [MeasureChecks(1, "a", ("n2", "n10"))]
+    assert orders(node.reconcile(0.0)) == [MeasureChecks(1, "a", ("n2", "n10"))]
 
 
 # --- the rollout ----------------------------------------------------------------------------------

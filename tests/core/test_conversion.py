@@ -38,9 +38,9 @@ class Machine:
         self.core = Converter(Timers(), formats, pace or Pace(full=True))
         self.call = 0
 
-    def follow(self, the_record=SETTLED, who=None, now=1.0):
+    def reconcile(self, the_record=SETTLED, who=None, now=1.0):
         due = (who or origin()) if self.core.is_due(the_record) else None
-        return self.asked(self.core.follow(now, due, the_record))
+        return self.asked(self.core.reconcile(now, due, the_record))
 
     def reply(self, reply, now=1.0):
         return self.asked(self.core.replied(now, self.call, reply))
@@ -57,10 +57,10 @@ class Machine:
 
 def test_nothing_is_converted_before_all_members_have_settled():
     machine = Machine()
-    assert machine.follow(replace(SETTLED, settled_revision=7)) == []
-    assert machine.follow(replace(SETTLED, data=V("2.0"))) == []
-    assert machine.follow(replace(SETTLED, pause=Hold("ann", "peak", 1))) == []
-    (ask,) = machine.follow()
+    assert machine.reconcile(replace(SETTLED, settled_revision=7)) == []
+    assert machine.reconcile(replace(SETTLED, data=V("2.0"))) == []
+    assert machine.reconcile(replace(SETTLED, pause=Hold("ann", "peak", 1))) == []
+    (ask,) = machine.reconcile()
     assert (ask.request.collection, ask.request.target, ask.request.share_start) == (
         "notes",
         "2.0",
@@ -69,18 +69,18 @@ def test_nothing_is_converted_before_all_members_have_settled():
 
 
 def test_the_only_partition_of_a_later_layout_is_converted():
-    (ask,) = Machine().follow(replace(SETTLED, layout=2))
+    (ask,) = Machine().reconcile(replace(SETTLED, layout=2))
     assert ask.request.collection == "notes 0"
 
 
 def test_a_program_without_collections_converts_nothing():
-    assert Machine(formats={}).follow() == []
-    assert Machine(formats={"notes": (V("3.0"),)}).follow() == []
+    assert Machine(formats={}).reconcile() == []
+    assert Machine(formats={"notes": (V("3.0"),)}).reconcile() == []
 
 
 def test_a_converted_share_is_returned_with_the_next_request():
     machine = Machine()
-    machine.follow()
+    machine.reconcile()
     (work,) = machine.reply(Share("0", "9", (("k", OLD),)))
     assert work == ConvertRecords("notes", "2.0", (("k", OLD),), machine.call)
     (ask,) = machine.converted()
@@ -89,7 +89,7 @@ def test_a_converted_share_is_returned_with_the_next_request():
 
 def test_a_program_older_than_the_data_leaves_it_to_others():
     machine = Machine(formats={"notes": (V("1.0"), V("2.0")), "other": (V("2.0"),)})
-    machine.follow()
+    machine.reconcile()
     newer = replace(OLD, format="2.1")
     (ask,) = machine.reply(Share("0", "9", (("k", OLD), ("m", newer))))
     assert ask.request.collection == "other"
@@ -101,21 +101,21 @@ def test_a_program_older_than_the_data_leaves_it_to_others():
 def test_a_record_older_than_the_data_version_is_tried_although_no_member_need_read_it():
     """A server that lost writes has it; to leave it to others would delay the upgrade for ever."""
     machine = Machine(formats={"notes": (V("1.5"), V("2.0"))})
-    machine.follow(replace(SETTLED, data=V("1.5")))
+    machine.reconcile(replace(SETTLED, data=V("1.5")))
     (work,) = machine.reply(Share("0", "9", (("k", OLD),)))
     assert work == ConvertRecords("notes", "2.0", (("k", OLD),), machine.call)
 
 
 def test_an_empty_share_only_advances_the_checkpoint():
     machine = Machine()
-    machine.follow()
+    machine.reconcile()
     (ask,) = machine.reply(Share("0", "9", ()))
     assert (ask.request.share_start, ask.request.share_end, ask.request.results) == ("0", "9", ())
 
 
 def test_it_pauses_as_the_pace_requires():
     machine = Machine(pace=Pace())
-    machine.follow()
+    machine.reconcile()
     machine.reply(Share("0", "9", (("k", OLD),)))
     machine.converted(latency=ObservedLatency())
     (timer,) = machine.reply(Share("9", "0", (("k", OLD),)))
@@ -127,7 +127,7 @@ def test_it_pauses_as_the_pace_requires():
 
 def test_collections_are_converted_in_turn_and_checked_again():
     machine = Machine(formats={"a": (V("2.0"),), "b": (V("2.0"),)})
-    (ask,) = machine.follow()
+    (ask,) = machine.reconcile()
     assert ask.request.collection == "a"
     (ask,) = machine.reply(NoShare("taken", 3000))
     assert ask.request.collection == "b"
@@ -143,9 +143,9 @@ def test_collections_are_converted_in_turn_and_checked_again():
 )
 def test_a_changed_record_cancels_pending_work(the_record, who):
     machine = Machine()
-    machine.follow()
+    machine.reconcile()
     old_call = machine.call
-    machine.follow(the_record, who)
+    machine.reconcile(the_record, who)
     assert machine.core.replied(1.0, old_call, Share("0", "0", (("k", OLD),))) == []
     assert machine.core.converted(1.0, old_call, DONE, 0.001, REST) == []
 

@@ -1,6 +1,6 @@
 """The version that a node operates at."""
 
-from peerupgrade.core.membership.operation import OperatingState
+from peerupgrade.core.membership.switching import OperatingState
 
 
 def test_a_callback_may_fail_for_days():

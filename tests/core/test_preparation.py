@@ -230,43 +230,43 @@ def tell(membership, turn):
 
 def test_a_node_prepares_once_and_reports_the_result():
     preparation = node(order("a"))
-    (run,) = preparation.follow()
+    (run,) = preparation.reconcile()
     assert isinstance(run, RunTurnStep)
     assert run.order.progress == result(TurnState.RUNNING)
-    assert preparation.follow() == []
+    assert preparation.reconcile() == []
     effects = preparation.ended(0.0, run.order, StepOutcome.FAILED, "no such\nrelease")
     assert preparation.membership.preparation == FAILED
     assert any(isinstance(effect, CallStore) for effect in effects)
-    assert preparation.follow() == []
+    assert preparation.reconcile() == []
     tell(preparation.membership, order("a", attempt=2))
-    (again,) = preparation.follow()
+    (again,) = preparation.reconcile()
     assert again.order.progress.attempt == 2
 
 
 def test_a_preparation_that_is_no_longer_wanted_is_stopped_before_another_begins():
     preparation = node(order("a"))
-    (run,) = preparation.follow()
+    (run,) = preparation.reconcile()
     tell(preparation.membership, order("a", id="3.20"))
-    assert preparation.follow() == [StopTurnStep()]
-    assert preparation.follow() == []
+    assert preparation.reconcile() == [StopTurnStep()]
+    assert preparation.reconcile() == []
     preparation.ended(0.0, run.order, StepOutcome.FAILED, "stopped")
-    (other,) = preparation.follow()
+    (other,) = preparation.reconcile()
     assert other.order.progress.turn == "3.20"
 
 
 def test_no_step_of_an_upgrade_begins_while_a_preparation_runs():
     preparation = node(order("a"))
     membership = preparation.membership
-    preparation.follow()
+    preparation.reconcile()
     drains = TurnProgress("3.12", V("2.0"), V("1.0"))
     membership.disk.saved = replace(membership.persisted_state, turn_progress=drains)
     turn = Turn("3.12", "a", V("2.0"), 2000)
     membership.view = View(record(rollout=rollout(turns=(turn,))), "server")
     upgrade = NodeUpgrade(membership, Prober(None, membership, membership.timers), preparation)
-    assert upgrade.follow(0.0) == []
+    assert upgrade.reconcile(0.0) == []
     preparation.running = None
-    assert [type(effect) for effect in upgrade.follow(0.0)] == [RunTurnStep]
+    assert [type(effect) for effect in upgrade.reconcile(0.0)] == [RunTurnStep]
 
 
 def test_nothing_is_prepared_without_an_order():
-    assert node(None).follow() == []
+    assert node(None).reconcile() == []

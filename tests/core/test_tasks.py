@@ -87,7 +87,7 @@ def test_a_node_that_cannot_restart_its_program_waits_for_an_operator():
 def test_the_last_upgrade_can_still_be_rolled_back():
     upgraded = TurnProgress("2.5", V("1.0"), V("0.9"), TurnStep.UNDRAIN, TurnState.ENDED)
     upgrade = walker(PersistedState("t", record=GIVEN, turn_progress=upgraded), acknowledged=GIVEN)
-    _, save = upgrade.follow(0.0)
+    _, save = upgrade.reconcile(0.0)
     begun = save.state.turn_progress
     assert (begun.task, begun.version, begun.before) == ("restart", V("1.0"), V("0.9"))
     assert not begun.is_restoring

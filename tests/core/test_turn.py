@@ -50,24 +50,24 @@ def walker(
 
 
 def test_a_turn_begins_with_a_save():
-    (_, remember) = walker(PersistedState("t", record=GIVEN)).follow(0.0)
+    (_, remember) = walker(PersistedState("t", record=GIVEN)).reconcile(0.0)
     assert isinstance(remember, Persist)
     assert remember.state.turn_progress == TurnProgress("3.10", V("2.0"), V("1.0"))
 
 
 def test_a_turn_missing_on_the_disk_does_not_begin():
-    assert walker(PersistedState("t", record=record())).follow(0.0) == []
+    assert walker(PersistedState("t", record=record())).reconcile(0.0) == []
 
 
 def test_a_turn_in_an_unverified_store_is_ignored():
     doubtful = replace(GIVEN, identity="another server")
-    assert walker(PersistedState("t", record=GIVEN), acknowledged=doubtful).follow(0.0) == []
+    assert walker(PersistedState("t", record=GIVEN), acknowledged=doubtful).reconcile(0.0) == []
 
 
 def test_after_a_restart_no_step_runs_before_the_store_knows_that_the_node_is_away():
     memory = PersistedState("t", record=GIVEN, turn_progress=INSTALLING)
-    assert walker(memory, member_state=MembershipState.AWAY).follow(0.0) == []
-    (run,) = walker(memory, member_state=MembershipState.AWAY, told=MembershipState.AWAY).follow(
+    assert walker(memory, member_state=MembershipState.AWAY).reconcile(0.0) == []
+    (run,) = walker(memory, member_state=MembershipState.AWAY, told=MembershipState.AWAY).reconcile(
         0.0
     )
     assert run == RunTurnStep(run.order)
@@ -77,7 +77,7 @@ def test_after_a_restart_no_step_runs_before_the_store_knows_that_the_node_is_aw
 def test_operators_see_what_a_running_step_waits_for():
     memory = PersistedState("t", record=GIVEN, turn_progress=INSTALLING)
     made = walker(memory, member_state=MembershipState.AWAY, told=MembershipState.AWAY)
-    (run,) = made.follow(0.0)
+    (run,) = made.reconcile(0.0)
     told, remember = made.step_waits(run.order, "a budget\nis spent")
     assert told.detail == "install waits: a budget is spent"
     assert remember.state.turn_progress == replace(INSTALLING, note="a budget is spent")
@@ -91,23 +91,23 @@ def test_operators_see_what_a_running_step_waits_for():
 def test_a_drain_that_waits_ends_with_the_rollout():
     draining = replace(INSTALLING, step=TurnStep.DRAIN)
     made = walker(PersistedState("t", record=GIVEN, turn_progress=draining))
-    (run,) = made.follow(0.0)
+    (run,) = made.reconcile(0.0)
     made.membership.view = View(replace(GIVEN, rollout=None), "server")
-    assert made.follow(0.0) == []  # it may be half done
+    assert made.reconcile(0.0) == []  # it may be half done
     (_, remember) = made.step_waits(run.order, "a budget is spent")
     made.membership.disk.finish()
     assert remember.state == made.membership.disk.saved
-    assert made.follow(0.0) == [StopTurnStep()]
-    assert made.follow(0.0) == []
+    assert made.reconcile(0.0) == [StopTurnStep()]
+    assert made.reconcile(0.0) == []
 
 
 def test_a_completed_turn_does_not_begin_again():
     ended = replace(INSTALLING, step=TurnStep.UNDRAIN, state=TurnState.ENDED)
-    assert walker(PersistedState("t", record=GIVEN, turn_progress=ended)).follow(0.0) == []
+    assert walker(PersistedState("t", record=GIVEN, turn_progress=ended)).reconcile(0.0) == []
 
 
 def test_nothing_happens_without_a_turn():
-    assert walker(PersistedState("t", record=record()), acknowledged=record()).follow(0.0) == []
+    assert walker(PersistedState("t", record=record()), acknowledged=record()).reconcile(0.0) == []
 
 
 def abandoned(work, installed="1.0"):
@@ -131,13 +131,13 @@ def saved(effects):
 
 def test_an_installed_version_is_started_before_the_member_returns():
     made = abandoned(INSTALLING)
-    (run,) = made.follow(0.0)
+    (run,) = made.reconcile(0.0)
     assert saved(made.step_ended(0.0, run.order, StepOutcome.DONE, "")) is TurnStep.RESTART
-    assert saved(abandoned(replace(INSTALLING, state=TurnState.FAILED)).follow(0.0)) is (
+    assert saved(abandoned(replace(INSTALLING, state=TurnState.FAILED)).reconcile(0.0)) is (
         TurnStep.RETURN
     )
     half = replace(INSTALLING, state=TurnState.FAILED)
-    assert saved(abandoned(half, installed="2.0").follow(0.0)) is TurnStep.RESTART
+    assert saved(abandoned(half, installed="2.0").reconcile(0.0)) is TurnStep.RESTART
 
 
 def rolled_back(work, installed="1.0", **changes):
@@ -169,11 +169,11 @@ HALF = replace(INSTALLING, state=TurnState.FAILED, partly_installed=True)
     ],
 )
 def test_a_rollback_installs_what_was_there_whatever_is_there_now(work, installed):
-    restoring = work_of(rolled_back(work, installed).follow(0.0))
+    restoring = work_of(rolled_back(work, installed).reconcile(0.0))
     assert (restoring.version, restoring.step) == (V("1.0"), TurnStep.LEAVE)
     assert (restoring.restores, restoring.attempt) == (True, 2)
     again = rolled_back(replace(restoring, step=TurnStep.INSTALL), installed)
-    (run,) = again.follow(0.0)
+    (run,) = again.reconcile(0.0)
     assert isinstance(run, RunTurnStep)
     kept = work_of(again.step_ended(0.0, run.order, StepOutcome.FAILED, "no space"))
     assert (kept.state, kept.note) == (TurnState.FAILED, "no space")  # an operator decides
@@ -182,24 +182,24 @@ def test_a_rollback_installs_what_was_there_whatever_is_there_now(work, installe
 def test_a_late_admission_does_not_let_the_node_serve_while_it_is_rolled_back():
     made = rolled_back(replace(INSTALLING, step=TurnStep.RETURN), "2.0")
     assert made.membership.is_out_of_service
-    made.follow(0.0)  # its request to be admitted may still be under way
+    made.reconcile(0.0)  # its request to be admitted may still be under way
     assert not made.membership.is_out_of_service  # until the store has confirmed that again
 
 
 def test_a_rollback_before_the_installation_installs_nothing():
     for step in (TurnStep.DRAIN, TurnStep.LEAVE):
-        assert saved(rolled_back(replace(INSTALLING, step=step)).follow(0.0)) is TurnStep.RETURN
+        assert saved(rolled_back(replace(INSTALLING, step=step)).reconcile(0.0)) is TurnStep.RETURN
 
 
 def test_a_repeated_rollback_does_not_interrupt_the_installation_of_the_earlier_version():
     restoring = replace(INSTALLING, version=V("1.0"), before=V("2.0"), restores=True, attempt=2)
     made = rolled_back(restoring, "2.0")
-    (run,) = made.follow(0.0)
+    (run,) = made.reconcile(0.0)
     assert isinstance(run, RunTurnStep)
     turns = (replace(TURN, abandoned=True, restores=True, interrupts=1),)
     record = replace(made.membership.view.record, rollout=replace(GIVEN.rollout, turns=turns))
     made.membership.view = replace(made.membership.view, record=record)
-    assert made.follow(0.0) == []
+    assert made.reconcile(0.0) == []
 
 
 def test_a_late_rollback_installs_the_version_that_the_node_only_seems_to_have():
@@ -207,7 +207,7 @@ def test_a_late_rollback_installs_the_version_that_the_node_only_seems_to_have()
     given = replace(GIVEN, rollout=replace(GIVEN.rollout, turns=(turn,), rollback=True))
     half = replace(HALF, turn="3.5", state=TurnState.ENDED)
     memory = PersistedState("t", record=given, turn_progress=half)
-    work = work_of(walker(memory, acknowledged=given).follow(0.0))
+    work = work_of(walker(memory, acknowledged=given).reconcile(0.0))
     assert (work.step, work.state) == (TurnStep.DRAIN, TurnState.RUNNING)
 
 
@@ -216,13 +216,13 @@ def test_half_of_a_version_is_never_what_a_later_rollback_restores():
     memory = PersistedState("t", record=GIVEN, turn_progress=half)
     made = walker(memory)
     made.membership.config = replace(made.membership.config, installed=V("2.0rc1"))
-    work = work_of(made.follow(0.0))
+    work = work_of(made.reconcile(0.0))
     assert (work.before, work.partly_installed) == (V("1.0"), True)
 
 
 def test_an_abandoned_turn_installs_nothing():
     made = abandoned(INSTALLING)
-    (run,) = made.follow(0.0)
+    (run,) = made.reconcile(0.0)
     assert run.order.check_only
     assert saved(made.step_ended(0.0, run.order, StepOutcome.NOT_DONE, "")) is TurnStep.RETURN
 
@@ -250,27 +250,27 @@ def probed(made, now, error=""):
 
 def test_a_member_returns_only_with_a_healthy_program():
     made = back()
-    (timer,) = made.follow(0.0)
+    (timer,) = made.reconcile(0.0)
     assert timer.at_s == 60.0
     probed(made, 1.0, "503")
-    assert made.follow(1.0) == []
+    assert made.reconcile(1.0) == []
     probed(made, 6.0)
-    assert saved(made.follow(6.0)) is TurnStep.UNDRAIN
+    assert saved(made.reconcile(6.0)) is TurnStep.UNDRAIN
 
 
 def test_a_turn_fails_without_a_healthy_program_and_can_be_retried():
     made = back()
-    made.follow(0.0)
+    made.reconcile(0.0)
     probed(made, 1.0, "503")
     probed(made, 6.0, "503")
-    assert made.follow(59.0) == []
-    (remember,) = made.follow(60.0)
+    assert made.reconcile(59.0) == []
+    (remember,) = made.reconcile(60.0)
     work = remember.state.turn_progress
     assert (work.step, work.state) == (TurnStep.RETURN, TurnState.FAILED)
     assert work.note == "not healthy within 60 s, its probes fail: 503"
     retried = replace(GIVEN.rollout, turns=(replace(TURN, attempt=2),))
     made = back(work, replace(GIVEN, rollout=retried))
-    probe, again = made.follow(61.0)
+    probe, again = made.reconcile(61.0)
     assert isinstance(probe, RunProbes)
     assert again.state.turn_progress.state is TurnState.RUNNING
     assert made.membership.health.state is HealthState.UNKNOWN
@@ -279,13 +279,13 @@ def test_a_turn_fails_without_a_healthy_program_and_can_be_retried():
 def test_a_program_that_crashes_fails_the_turn_with_its_last_words():
     made = back()
     made.prober.supervision = Supervision()
-    made.follow(0.0)
+    made.reconcile(0.0)
     probed(made, 1.0, "refused")
     probed(made, 1.5, "refused")  # reported: newer words of the same state follow only later
     for _ in range(EXITS_MAX):
         made.prober.program_changed(2.0, ProgramState.STARTED, "")
         made.prober.program_changed(3.0, ProgramState.EXITED, "exited with status 4: no licence")
-    (remember,) = made.follow(3.0)
+    (remember,) = made.reconcile(3.0)
     note = "not healthy: it exited with status 4: no licence (3 times)"
     assert remember.state.turn_progress.note == note
 
@@ -309,7 +309,7 @@ def test_an_abandoned_member_is_undrained_only_if_it_is_healthy(error, state, st
         made = back(work, unwanted)
         probed(made, 1.0, error)
         probed(made, 6.0, error)
-        (remember,) = made.follow(6.0)
+        (remember,) = made.reconcile(6.0)
         assert (remember.state.turn_progress.step, remember.state.turn_progress.state) == (
             step,
             state,
@@ -324,13 +324,13 @@ OVER = record()  # no rollout any more
 
 def test_a_drained_member_is_undrained_once_its_program_is_healthy():
     made = back(DRAINED, OVER)
-    assert made.follow(0.0) == []
+    assert made.reconcile(0.0) == []
     probed(made, 1.0)
-    (remember,) = made.follow(1.0)
+    (remember,) = made.reconcile(1.0)
     work = remember.state.turn_progress
     assert (work.step, work.state, work.note) == (TurnStep.UNDRAIN, TurnState.RUNNING, "")
     made.membership.saved(1.0, remember.state)
-    (run,) = made.follow(1.0)
+    (run,) = made.reconcile(1.0)
     assert (run.order.progress.step, run.order.check_only) == (TurnStep.UNDRAIN, False)
     (_, remember) = made.step_ended(2.0, run.order, StepOutcome.DONE, "")
     assert remember.state.turn_progress.state is TurnState.ENDED
@@ -340,7 +340,7 @@ def test_no_member_is_undrained_before_it_operates():
     made = back(DRAINED, OVER)
     probed(made, 1.0)
     made.membership.operation.version = None
-    assert made.follow(1.0) == []
+    assert made.reconcile(1.0) == []
 
 
 UNDRAIN_FAILED = replace(BACK, step=TurnStep.UNDRAIN, state=TurnState.FAILED, note="no answer")
@@ -352,17 +352,17 @@ def test_a_failed_undrain_is_repeated_after_growing_pauses():
     )
     now, pauses = 0.0, []
     for attempt in range(1, 10):
-        (remember,) = made.follow(now)
+        (remember,) = made.reconcile(now)
         work = remember.state.turn_progress
         assert (work.state, work.attempt) == (TurnState.DRAINED, attempt)
         made.membership.saved(now, remember.state)
-        (timer,) = made.follow(now)
-        assert made.follow(timer.at_s - 0.1) == []
+        (timer,) = made.reconcile(now)
+        assert made.reconcile(timer.at_s - 0.1) == []
         pauses.append(timer.at_s - now)
         now = timer.at_s
-        (remember,) = made.follow(now)
+        (remember,) = made.reconcile(now)
         made.membership.saved(now, remember.state)
-        (run,) = made.follow(now)
+        (run,) = made.reconcile(now)
         assert (run.order.progress.attempt, run.order.check_only) == (attempt + 1, False)
         (_, remember) = made.step_ended(now, run.order, StepOutcome.FAILED, "no answer")
         made.membership.saved(now, remember.state)
@@ -373,12 +373,12 @@ def test_a_failed_undrain_is_repeated_immediately_after_a_restart():
     made = walker(
         PersistedState("t", record=GIVEN, turn_progress=UNDRAIN_FAILED), acknowledged=OVER
     )
-    (remember,) = made.follow(0.0)
+    (remember,) = made.reconcile(0.0)
     drained = remember.state.turn_progress
     assert drained == replace(UNDRAIN_FAILED, state=TurnState.DRAINED)
     (remember,) = walker(
         PersistedState("t", record=GIVEN, turn_progress=drained), acknowledged=OVER
-    ).follow(0.0)
+    ).reconcile(0.0)
     again = remember.state.turn_progress
     assert (again.step, again.state, again.attempt) == (TurnStep.UNDRAIN, TurnState.RUNNING, 2)
 
@@ -386,7 +386,7 @@ def test_a_failed_undrain_is_repeated_immediately_after_a_restart():
 def test_a_turn_abandoned_before_it_begins_leaves_the_member_drained():
     turns = (replace(TURN, id="3.20", abandoned=True),)
     seen = replace(GIVEN, rollout=replace(GIVEN.rollout, turns=turns))
-    (remember,) = back(DRAINED, seen).follow(0.0)
+    (remember,) = back(DRAINED, seen).reconcile(0.0)
     work = remember.state.turn_progress
     assert (work.turn, work.step, work.state) == ("3.20", TurnStep.RETURN, TurnState.DRAINED)
     assert work.note == DRAINED.note
@@ -400,7 +400,7 @@ def hurried(made, interrupts):
     turns = (replace(TURN, abandoned=True, interrupts=interrupts),)
     seen = replace(GIVEN, rollout=replace(GIVEN.rollout, turns=turns))
     made.membership.view = View(seen, "server")
-    return made.follow(1.0)
+    return made.reconcile(1.0)
 
 
 def test_each_interrupt_ends_only_the_step_that_is_running():
@@ -409,7 +409,7 @@ def test_each_interrupt_ends_only_the_step_that_is_running():
         member_state=MembershipState.AWAY,
         told=MembershipState.AWAY,
     )
-    (install,) = made.follow(0.0)
+    (install,) = made.reconcile(0.0)
     assert hurried(made, 0) == []
     assert hurried(made, 1) == [StopTurnStep()]
     assert hurried(made, 1) == []

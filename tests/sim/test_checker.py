@@ -45,7 +45,7 @@ def view(world):
 
 def serve(registrations, world, request, reply):
     served = StoreServed(world.store, request, reply, world.store.state.record)
-    registrations.follow(served, world.store)
+    registrations.observe(served, world.store)
 
 
 def attach(registrations, world, node):

@@ -19,7 +19,7 @@ from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
-from peerupgrade.api.concerns import make_headline, news
+from peerupgrade.api.concerns import make_headline, shown_concerns
 from peerupgrade.api.structs.members import Member, Members
 from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
@@ -186,7 +186,7 @@ def _pair(name: str, value: str, style: str = "") -> Text:
 
 
 def _blockers(why: Why) -> Iterator[RenderableType]:
-    for one in news(why.blockers or ()):
+    for one in shown_concerns(why.blockers or ()):
         yield Text(concern_title(one, why.now_ms), style=_BAD if one.urgent else "bold")
         yield from (Padding(Text(line), (0, 0, 0, 4)) for line in concern_lines(one))
 
@@ -210,7 +210,10 @@ def _rows(answers: Answers) -> list[_Row]:
     rollout, now_ms = answers.upgrade.rollout, answers.members.now_ms
     parts = {part.name: part for part in rollout.members} if rollout is not None else {}
     urgent = {
-        name for one in news(answers.why.blockers or ()) if one.urgent for name in one.subjects
+        name
+        for one in shown_concerns(answers.why.blockers or ())
+        if one.urgent
+        for name in one.subjects
     }
 
     def style(member: Member) -> str:

@@ -57,7 +57,9 @@ class Converter:
         """True if there may be records that this program can convert."""
         return bool(self.formats) and record is not None and record.is_converting
 
-    def follow(self, now: float, due: Origin | None, record: ClusterRecord | None) -> list[Effect]:
+    def reconcile(
+        self, now: float, due: Origin | None, record: ClusterRecord | None
+    ) -> list[Effect]:
         """Start or stop converting. Called after every input.
 
         Args:

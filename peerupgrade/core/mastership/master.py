@@ -34,7 +34,7 @@ from peerupgrade.core.messages.effects import (
     Timer,
     WatchMembers,
 )
-from peerupgrade.core.messages.news import with_acknowledgements, with_changes
+from peerupgrade.core.messages.member_changes import with_acknowledgements, with_changes
 from peerupgrade.core.messages.replies import (
     Audited,
     Done,
@@ -385,7 +385,7 @@ class Master:
         exclusion = next_exclusion(snapshot, now_ms, self._since_ms)
         if exclusion is not None:
             return self._call(replace(exclusion, token=self._token, epoch=self.epoch))
-        return self.steps.follow(snapshot, now_ms, self.epoch, self._token) + self._wait(
+        return self.steps.reconcile(snapshot, now_ms, self.epoch, self._token) + self._wait(
             now, snapshot
         )
 

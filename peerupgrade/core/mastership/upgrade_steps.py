@@ -50,7 +50,7 @@ class UpgradeSteps:
         self._running, self.failure = None, error
         return True
 
-    def follow(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
+    def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
         """Start the steps that are due, and stop those that no longer are."""
         record = snapshot.record if snapshot.verified else None
         job = record.job if record is not None and not record.is_job_paused else None

@@ -18,7 +18,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.membership.operation import OperatingState
 from peerupgrade.core.membership.reports import (
     Reported,
     acknowledged_revision,
@@ -26,6 +25,7 @@ from peerupgrade.core.membership.reports import (
     make_member,
     make_report,
 )
+from peerupgrade.core.membership.switching import OperatingState
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Admitted, View
 from peerupgrade.core.messages.requests import Admit, Attach, Init, Leave, Report, Request

@@ -27,18 +27,18 @@ from peerupgrade.core.membership.announcement import (
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.events import record_events
 from peerupgrade.core.membership.lease import Lease
-from peerupgrade.core.membership.operation import (
-    OperatingState,
-    incompatibility,
-    may_run_unconfirmed,
-    reason_to_stop,
-)
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.registration import (
     NodeFacts,
     Registration,
     Stray,
     Wait,
+)
+from peerupgrade.core.membership.switching import (
+    OperatingState,
+    incompatibility,
+    may_run_unconfirmed,
+    reason_to_stop,
 )
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.effects import (

@@ -41,7 +41,7 @@ class Judgement:
     _call: int = 0
     _samples: Mapping[str, tuple[Sample, ...]] = field(default_factory=dict)
 
-    def follow(self, now: float) -> list[Effect]:
+    def reconcile(self, now: float) -> list[Effect]:
         """Begin when this node has been upgraded, and end with the rollout."""
         turn = self._turn_to_judge() if self.checks else ""
         if turn == self._turn:

@@ -26,7 +26,7 @@ class NodePreparation:
     running: TurnStepOrder | None = None
     _is_stopping: bool = False
 
-    def follow(self) -> list[Effect]:
+    def reconcile(self) -> list[Effect]:
         """Start the preparation that is due, or stop one that no longer is."""
         membership, view = self.membership, self.membership.view
         if view is None or not view.verified or view.record is None or not membership.registered:

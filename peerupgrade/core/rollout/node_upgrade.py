@@ -67,7 +67,7 @@ class NodeUpgrade:
     # State of the node when it last requested admission.
     _requested_return_as: tuple[object, ...] | None = None
 
-    def follow(self, now: float) -> list[Effect]:
+    def reconcile(self, now: float) -> list[Effect]:
         """Take the next step, if there is one."""
         self._read_turn()
         membership = self.membership
@@ -358,7 +358,7 @@ class NodeUpgrade:
                 return [event, *self._return_early(progress)]
             case StepOutcome.NOT_DONE:
                 self._started_here = _attempt_key(progress)
-                return [event, *self.follow(now)]
+                return [event, *self.reconcile(now)]
             case StepOutcome.FAILED:
                 return [event, *self._save(replace(progress, state=TurnState.FAILED))]
             case StepOutcome.UNKNOWN:

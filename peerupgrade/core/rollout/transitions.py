@@ -123,7 +123,7 @@ def rollout_step(
         return None
     rollout = record.rollout
     assert record.acting is not None
-    handled = _handle_worsened(snapshot, now_ms, failed)
+    handled = _handle_failed_after_upgrade(snapshot, now_ms, failed)
     handled = handled or _prepare(snapshot, rollout, now_ms, unreachable)
     if handled is not None:  # mutant: health after
         return handled
@@ -238,7 +238,9 @@ def _handle_failure(
     return _pause(record, rollout, turn.node, why, now_ms)
 
 
-def _handle_worsened(snapshot: Snapshot, now_ms: int, failed: Collection[str]) -> Decision | None:
+def _handle_failed_after_upgrade(
+    snapshot: Snapshot, now_ms: int, failed: Collection[str]
+) -> Decision | None:
     """Handle an upgraded member that became unreachable, or has been unhealthy for a while."""
     record = snapshot.record
     assert record is not None

@@ -259,9 +259,9 @@ class Checker:
         if isinstance(request, Attach) and is_current:
             self._attached(world, served.before)
         serves_data = store in world.data_stores
-        if serves_data and (tested := self.records.follow(world.data_stores, request, reply)):
+        if serves_data and (tested := self.records.observe(world.data_stores, request, reply)):
             self.coverage.note(tested)
-        self.registrations.follow(served, world.store)
+        self.registrations.observe(served, world.store)
         self.coverage.note_refusal(request, reply)
         match request, reply:
             case Commit(), Done():
@@ -273,9 +273,9 @@ class Checker:
             case Claim(token=token), Claimed(epoch=epoch):
                 self._claimed(world, store, epoch, token)
             case SaveStep(), _ if is_current:
-                self.steps.follow(store, request, reply)
+                self.steps.observe(store, request, reply)
             case SetHold() | ReleaseHold(), _:
-                self.holds.follow(store, request, reply)
+                self.holds.observe(store, request, reply)
             case Report(health=Health(state=HealthState.UNHEALTHY, required=required)), Done(view):
                 if required and view.record is not None and view.record.upgrade is not None:
                     self.coverage.note("S23")

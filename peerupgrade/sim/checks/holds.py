@@ -24,7 +24,7 @@ class HoldCheck:
     hold: Hold | None = None
     generation: str = ""
 
-    def follow(self, store: SimStore, request: SetHold | ReleaseHold, reply: Reply) -> None:
+    def observe(self, store: SimStore, request: SetHold | ReleaseHold, reply: Reply) -> None:
         """Note a hold that was set or released."""
         record = store.state.record
         if isinstance(request, SetHold):

@@ -48,7 +48,7 @@ class RecordCheck:
     judged: dict[str, StoredRecord] = field(default_factory=dict)
     disputed: bool = False
 
-    def follow(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
+    def observe(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
         """Note a write, and return the invariant that the request put to the test, if any."""
         match request, reply:
             case Write(changes=changes), Written():

@@ -56,7 +56,7 @@ class Registrations:
             if name not in registered or registered[name].incarnation != incarnation:
                 self.forgotten.setdefault((name, incarnation), self.losses)
 
-    def follow(self, served: StoreServed, current: SimStore) -> None:
+    def observe(self, served: StoreServed, current: SimStore) -> None:
         """Note what a request changed.
 
         Args:

@@ -51,7 +51,7 @@ class StepCheck:
             for phase in StepPhase:
                 self.announced[phase] |= step_versions(member, phase)
 
-    def follow(self, store: SimStore, request: SaveStep, reply: Reply) -> None:
+    def observe(self, store: SimStore, request: SaveStep, reply: Reply) -> None:
         """Check a step that a master has saved."""
         if isinstance(reply, Fenced):
             self.coverage.note("S17")

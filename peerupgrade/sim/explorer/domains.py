@@ -29,10 +29,10 @@ from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.upgrade_steps import UpgradeSteps
 from peerupgrade.core.membership.announcement import Announcement
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.membership.operation import OperatingState
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.registration import Registration
 from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.switching import OperatingState
 from peerupgrade.core.messages.broadcasts import MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import PersistedState, RunSteps
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Failed, Refused, View

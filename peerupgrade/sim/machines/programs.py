@@ -21,7 +21,7 @@ class ProgramRunner:
     world: Kernel
     rng: Random
 
-    def follow(self, machine: Machine, *, runs: bool) -> None:
+    def update(self, machine: Machine, *, runs: bool) -> None:
         """Start or stop the program with its node."""
         if self.world.config.supervision is None or machine.has_program:
             return

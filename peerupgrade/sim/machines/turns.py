@@ -38,7 +38,7 @@ class TurnRunner:
     ran: set[tuple[str, str, TurnStep, int]] = field(default_factory=set)
     running: dict[str, RunTurnStep] = field(default_factory=dict)
 
-    def follow(self, machine: Machine, effect: RunTurnStep | StopTurnStep) -> None:
+    def perform(self, machine: Machine, effect: RunTurnStep | StopTurnStep) -> None:
         """Begin a step, or stop the one that runs."""
         if isinstance(effect, RunTurnStep):
             self._begin(machine, effect)
