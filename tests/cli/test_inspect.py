@@ -18,6 +18,7 @@ from peerupgrade.api.view import Finding
 from peerupgrade.cli.change import logs
 from peerupgrade.cli.inspect import watch
 from peerupgrade.cli.options.target import _POLL_S
+from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 from tests.support.process import popen
@@ -27,6 +28,16 @@ from tests.support.values import replace
 def snapshot_with(node, record):
     report = node.the_report
     node.the_report = replace(report, snapshot=replace(report.snapshot, record=record))
+
+
+@pytest.mark.parametrize("command", ["status", "why"])
+def test_an_unhealthy_program_needs_an_operator_without_an_upgrade(run, node, command):
+    members = {"n1": replace(MEMBERS["n1"], health=Health(HealthState.UNHEALTHY, "503"))}
+    snapshot = replace(node.the_report.snapshot, members=members)
+    node.the_report = replace(node.the_report, blockers=(), snapshot=snapshot)
+    code, out, _ = run(command)
+    assert code == 0
+    assert "Action needed: unhealthy: n1" in out
 
 
 def test_status_fits_one_screen(run, node):

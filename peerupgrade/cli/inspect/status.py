@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from peerupgrade.api.client import Client
 from peerupgrade.api.concerns import make_headline
 from peerupgrade.api.structs.conversion import StepProgress
-from peerupgrade.api.structs.status import Cluster
+from peerupgrade.api.structs.status import Blocker, Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
@@ -61,7 +62,8 @@ async def status(
         upgrade = await chosen.client.upgrade()
         node = plain(cluster.answered_by)
         name = f"{chosen.cluster}, reported by {node}" if chosen.cluster else f"reported by {node}"
-        print_pairs((("cluster", name), *_status_lines(cluster, upgrade)))
+        state = await _state(chosen.client, upgrade.blockers, upgrade)
+        print_pairs((("cluster", name), ("state", state), *_status_lines(cluster, upgrade)))
     return ExitCode.OK
 
 
@@ -97,7 +99,7 @@ async def why(*, target: Target = DEFAULT) -> int:
     else:
         print_staleness(response)
         upgrade = await client.upgrade()
-        print_pairs((("state", plain(make_headline(response.blockers, upgrade.rollout).text)),))
+        print_pairs((("state", await _state(client, response.blockers, upgrade)),))
         print_blockers(response.blockers or (), response.now_ms, apart=True)
         if response.blockers == ():
             print("no blockers")
@@ -188,9 +190,14 @@ def _milliseconds(duration_ms: float) -> str:
     return f"{duration_ms:,.1f} ms"
 
 
+async def _state(client: Client, blockers: Sequence[Blocker] | None, upgrade: Upgrade) -> str:
+    """Say whether an operator is needed; outside of an upgrade, a failed program is no blocker."""
+    members = (await client.members()).members if blockers == () else ()
+    return plain(make_headline(blockers, upgrade.rollout, members).text)
+
+
 def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str]]:
     now_ms = cluster.now_ms
-    yield "state", plain(make_headline(upgrade.blockers, upgrade.rollout).text)
     if cluster.live is False:
         yield "not live", f"as of {moment(cluster.as_of)}: {plain(cluster.note)}"
     elif cluster.note:
