@@ -87,6 +87,12 @@ def orders(effects):
     return [effect for effect in effects if isinstance(effect, MeasureChecks)]
 
 
+def test_a_restarted_node_is_judged_although_it_keeps_its_version():
+    node = judged(before=V("2.0"), task="restart")
+    during(node, replace(ROLLOUT, task="restart"))
+    assert orders(node.reconcile(0.0)) == [MeasureChecks(1, "a")]
+
+
 def test_an_upgraded_node_is_judged_until_the_rollout_ends():
     node = judged()
     assert orders(node.reconcile(0.0)) == [MeasureChecks(1, "a")]
