@@ -36,6 +36,7 @@ _FORMED_S, _FORMED_EACH_S = 60.0, 0.1
 _POLL_S = 0.1
 _POLLS_PER_CHECK = 10
 _PINGS = 9
+_LOCK_TRIES = 20
 _TIMEOUT_S = 10.0
 _MEMORY = "/dev/shm"  # noqa: S108 - temporary directories are made in it
 
@@ -121,7 +122,10 @@ class StorePlace:
         """Return the seconds until a master can be elected; 0 unless the store has just started."""
         lock = RedisLockServer(self._link(), self.mark, ttl_s=lock_ttl_s, is_store=False)
         async with aclosing(lock):
-            reply = await lock.call(AcquireLock(token_hex(16), ttl_ms=1))
+            for _ in range(_LOCK_TRIES):  # a busy store misses the short time limit of a lock
+                reply = await lock.call(AcquireLock(token_hex(16), ttl_ms=1))
+                if reply.answered:
+                    break
         return reply.remaining_ms / 1000
 
     async def round_trip_s(self) -> float:
