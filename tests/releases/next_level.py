@@ -33,10 +33,8 @@ _CHANGES = {
         )
     },
     "wire/packets.py": {
-        "(packet.sequence, packet.target), 3": (
-            "(packet.sequence, packet.target), 6 if packet.is_short else 3"
-        ),
-        "    3: _kind(_Ack, _ack),": "    3: _kind(_Ack, _ack),\n    6: _kind(_Ack, _ack),",
+        "layout.kind + ": '(bytes([6]) if getattr(packet, "is_short", 0) else layout.kind) + ',
+        "_BY_TYPE = ": "_BY_KIND[6] = _BY_KIND[3]\n_BY_TYPE = ",
     },
 }
 
