@@ -243,6 +243,12 @@ def test_the_status_shows_bad_health_and_its_start(node, run):
     assert (health["state"], health["since_ms"]) == ("unhealthy", NOW_MS - 240_000)
 
 
+def test_a_long_answer_of_a_probe_does_not_hide_how_long_it_has_failed(node, run):
+    ill = Health(HealthState.UNHEALTHY, "http://127.0.0.1:8080/internal/ready returned status 500")
+    knows(node, n1=replace(MEMBERS["n1"], health=ill, health_since_ms=NOW_MS - 240_000))
+    assert "unhealthy for 4m: see below" in " ".join(run("upgrade", "status")[1].split())
+
+
 def test_a_long_reason_is_told_below_the_table_only(node, run):
     why = "install_command './install --quiet' needs ./install, which is missing"
     knows(node, turn_progress=replace(FAILED, note=why))

@@ -436,9 +436,9 @@ def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
     def note_on(member: RolloutMember) -> str:
         health = member.health
         why = member.note or (health.note if health is not None else "")
-        if len(why) > _NOTE_CHARS_MAX and why in told.get(member.name, ""):
-            return "see below"
-        return member.note or _health_text(health, upgrade.now_ms)
+        note = member.note or _health_text(health, upgrade.now_ms)
+        is_below = len(why) > _NOTE_CHARS_MAX and why in told.get(member.name, "")
+        return note.replace(why, "see below") if is_below else note
 
     print()
     print_table(
