@@ -321,14 +321,14 @@ def tokens(text):
 
 
 @contextlib.contextmanager
-def serving(node, *, listen="127.0.0.1:0", token="secret"):
+def serving(node, *, listen="127.0.0.1:0", token="secret", others=()):
     """A real server in a thread of its own; gives its URL and its event loop."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
     async def start():
-        server = HttpServer(node, listen, tokens(token))
+        server = HttpServer(node, listen, [*tokens(token), *others])
         return server, await server.start()
 
     try:

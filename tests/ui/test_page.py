@@ -12,7 +12,9 @@ import pytest
 from aiohttp import ClientSession, web
 from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, FakeNode, serving
 
+from peerupgrade.api.declare import Scope
 from peerupgrade.api.rollout_picture import COLOURS
+from peerupgrade.api.tokens import Token
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.rollout.commands import AbortRollout
@@ -188,6 +190,19 @@ def test_the_form_survives_the_question_for_the_token(open_page, node, url):
     page.keyboard.press("Enter")
     page.wait_for_selector("#done >> text=Hold the acting version: done")
     assert node.asked == [SetHold("ann", "closing", 0)]
+
+
+def test_a_token_that_may_only_read_is_told_so(open_page, node):
+    with serving(node, others=[Token(b"reading", Scope.READ, "wall")]) as (url, _):
+        page = open_page(f"{url}/ui")
+        page.click("text=Hold the acting version")
+        for fields in ({"by": "ann", "reason": "closing"}, {"token": "reading"}):
+            for name, value in fields.items():
+                page.fill(f"[name={name}]", value)
+            page.keyboard.press("Enter")
+        page.wait_for_selector("dialog >> text=the token wall may not do this")
+        page.context.close()
+    assert node.asked == []
 
 
 @pytest.mark.parametrize("path", ["/", "/upgrades/"])
