@@ -25,6 +25,7 @@ from peerupgrade.compat.api import METRIC_LABELS
 from peerupgrade.core.explain.status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
@@ -182,7 +183,8 @@ def _measured(measured: Measurements, guarded: int) -> Iterator[Metric]:
 def _gossip(gossip: GossipView | None, traffic: Traffic | None) -> Iterator[Metric]:
     if gossip is None or traffic is None:
         return
-    states = Counter(str(seen.heartbeat.condition) for seen in gossip.sightings.values())
+    states = Counter(gossip.not_alive.values())
+    states[Condition.ALIVE] = len(gossip.sightings) - len(gossip.not_alive)
     nodes = [({"state": str(state)}, float(states[state])) for state in Condition]
     yield _labelled(MetricName.GOSSIP_NODES, nodes)
     yield _counter(MetricName.PACKETS_SENT, {"": traffic.sent})
@@ -200,11 +202,11 @@ def _record(record: ClusterRecord, now_ms: int) -> Iterator[Metric]:
 
 
 def _members(snapshot: Snapshot) -> Iterator[Metric]:
-    states = Counter(member.membership for member in snapshot.members.values())
-    by_state = [({"membership": str(state)}, float(states[state])) for state in MembershipState]
+    states = groups.by_membership(snapshot)
+    by_state = [({"membership": str(one)}, len(states.get(one, ()))) for one in MembershipState]
     yield _labelled(MetricName.MEMBERS, by_state)
-    installed = Counter(str(member.installed) for member in snapshot.members.values())
-    by_version = [({"installed": one}, float(count)) for one, count in sorted(installed.items())]
+    installed = sorted((one.text, len(names)) for one, names in groups.by_installed(snapshot))
+    by_version = [({"installed": one}, count) for one, count in installed]
     yield _labelled(MetricName.MEMBERS_INSTALLED, by_version)
     yield from _rollout(snapshot)
 

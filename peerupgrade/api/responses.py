@@ -439,7 +439,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
     record = snapshot.record if snapshot is not None else None
     view = None
     if snapshot is not None:  # which may have been read a while ago
-        view = rollout_view(replace(snapshot, now_ms=report.now_ms))
+        view = rollout_view(snapshot.updated(now_ms=report.now_ms))
     return upgrade.Upgrade(
         **freshness(report),
         acting=_text(record.acting if record is not None else None),

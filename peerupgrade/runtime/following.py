@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from msgspec.structs import replace
-
 from peerupgrade.core.data.completion import is_data_pending
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
@@ -63,7 +61,7 @@ class Following:
             self._is_stale = True
         elif is_newer(record, self.snapshot.record):
             has_slots = record.rollout is not None  # those are not broadcast
-            self.snapshot = replace(self.snapshot, record=record)
+            self.snapshot = self.snapshot.updated(record=record)
             self._is_stale = self._is_stale or has_slots
 
     def must_read(self, now_s: float, store_now_ms: int) -> bool:

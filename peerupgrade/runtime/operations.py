@@ -193,7 +193,7 @@ class Operations:
             # A newer record than in the snapshot; so all parts of an answer show the same one.
             record = self.core.membership.newest_record
             if record is not None and is_same_and_newer(record, snapshot.record):
-                snapshot = replace(snapshot, record=record)
+                snapshot = snapshot.updated(record=record)
             unreachable = gossip.unreachable if gossip is not None else ()
             found = find_blockers(snapshot, now_ms, unreachable)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
@@ -207,7 +207,7 @@ class Operations:
             )
         if gossip is not None:
             blockers = with_gossip_evidence(blockers, gossip)
-        alive = gossip.alive if gossip is not None else ()
+        alive = {one.subject for one in blockers if gossip and gossip.is_alive(one.subject)}
         blockers = without_false_comfort(without_false_alarms(blockers, now_ms, alive))
         note = masked(_store_note(failure, live))
         return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms)

@@ -115,6 +115,7 @@ GOSSIP = GossipView(
             Heartbeat("n4", 1, 1, "2.0", "1.0", "10.0.0.4:7946", zone="west"), last_contact_s=0.25
         ),
     },
+    {"n2": Condition.SUSPECT},
 )
 TRAFFIC = Traffic(
     sent=120,
@@ -212,7 +213,9 @@ class FakeNode:
             )
             for name in self.the_report.snapshot.members
         ]
-        self.the_gossip = replace(GOSSIP, sightings={one.id: Sighting(one) for one in beats})
+        sightings = {one.id: Sighting(one) for one in beats}
+        not_alive = dict.fromkeys(sightings.keys() & silent, Condition.FAILED)
+        self.the_gossip = replace(GOSSIP, sightings=sightings, not_alive=not_alive)
 
     def gossip(self):
         return self.the_gossip

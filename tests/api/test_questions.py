@@ -245,7 +245,7 @@ async def test_without_the_store_old_data_is_served_and_marked():
             assert "does not answer" in answer["note"]
             assert (answer["as_of_ms"], answer["now_ms"]) == (NOW_MS - 5000, NOW_MS)
         node.the_report = replace(node.the_report, snapshot=None)
-        node.the_gossip = replace(GOSSIP, sightings={})
+        node.the_gossip = replace(GOSSIP, sightings={}, not_alive={})
         _, answer = await call(client, "/v1/cluster")
         assert (answer["acting"], answer["member_count"]) == ("1.0", None)
         assert (await call(client, "/v1/why"))[0] == 200

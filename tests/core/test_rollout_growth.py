@@ -1,18 +1,25 @@
 """Rollouts: the work for one member does not grow with the cluster. It is counted, not timed."""
 
+import sys
 from collections import Counter
 
 import pytest
 
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.messages.broadcasts import MemberChanged
+from peerupgrade.core.messages.member_changes import with_changes
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import TurnState
+from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.rollout import order
 from peerupgrade.core.rollout.progress import rollout_states, rollout_view
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_step
 from tests.core.builders import member
-from tests.core.rollouts import NOW_MS, at, health, rollout, turn, view
+from tests.core.rollouts import HEALTHY, NOW_MS, at, brought, health, rollout, turn, view
+from tests.support.values import replace
 
 
 class Name(str):
@@ -67,8 +74,73 @@ def test_no_member_is_compared_with_all_others(work, half):
     assert Name.comparisons <= 20 * 400
 
 
-def test_a_decision_chooses_its_candidates_once(monkeypatch):
-    visited = Counter()
-    monkeypatch.setattr(order, "_fits_zone", lambda _, __, one: not visited.update([one.id]))
-    decide(cluster(20, "skipped"))
-    assert list(visited.values()) == [1] * 10
+def lines_run(work, *arguments):
+    """Count the lines of Python that a function runs."""
+    count = 0
+
+    def trace(_frame, event, _argument):
+        nonlocal count
+        count += event == "line"
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        work(*arguments)
+    finally:
+        sys.settrace(before)
+    return count
+
+
+def halfway(size, **changes):
+    """Return snapshots of a rollout with five turns, before and after two members have reported."""
+    ids = [f"n{number}" for number in range(size)]
+    done, in_turn, waiting = ids[: size // 2], ids[size // 2 :][:5], ids[size // 2 + 5 :]
+    ready = {"prepares": True, "preparation": at(state=TurnState.ENDED), "health": HEALTHY}
+    members = [
+        *(brought(name, **ready) for name in done),
+        *(member(name, membership=MembershipState.AWAY, turn_progress=at()) for name in in_turn),
+        *(member(name, **ready) for name in waiting),
+    ]
+    before = view(*members, rollout=rollout(*map(turn, in_turn), **{"budget": 9, **changes}))
+    reports = [
+        MemberChanged(name, brought(name), before.members_revision + number)
+        for number, name in enumerate(in_turn[:2], 1)
+    ]
+    record = before.record
+    ended = replace(record.rollout, turns=record.rollout.turns[1:], turns_done=1)
+    committed = replace(record, revision=record.revision + 1, rollout=ended)
+    return before, with_changes(before, reports).updated(record=committed)
+
+
+def decide_all(snapshot):
+    next_decision(snapshot, NOW_MS, MasterKnowledge())
+    decide(snapshot)
+
+
+def scrape(snapshot):
+    assert find_blockers(snapshot, NOW_MS)
+    assert rollout_states(snapshot).total() == len(snapshot.members)
+    assert len(groups.by_installed(snapshot)) == 2
+
+
+@pytest.mark.parametrize("work", [decide_all, scrape])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"budget": 5},
+        {"soak_ms": 1},
+        {"soak_ms": 9_000_000, "bake_ms": 1000},
+        {"one_zone": True, "order_by": "load"},
+        {"pause": Hold("ann", "look", 1)},
+    ],
+    ids=str,
+)
+def test_work_follows_the_changes_not_the_size_of_the_cluster(work, options):
+    lines = {}
+    for size in (200, 2_000):
+        before, after = halfway(size, **options)
+        work(before)
+        lines[size] = lines_run(work, after)
+    assert lines[2_000] <= 1.1 * lines[200]

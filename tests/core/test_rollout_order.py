@@ -6,11 +6,10 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import MembershipState, Slot
-from peerupgrade.core.model.rollout import Rollout, TurnState
+from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.rollout_options import parse_options
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons.rollout import RolloutCode
-from peerupgrade.core.rollout import members as members_module
 from peerupgrade.core.rollout.commands import ChangeRollout, ResumeRollout, apply_command
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.order import should_hand_over
@@ -48,22 +47,6 @@ def test_oldest_versions_go_first_zone_by_zone_and_the_master_last():
         member("m", "0.9"),
     ]
     assert names(pending_members(view(*members, master="m"))) == ["c", "b", "a", "m"]
-
-
-def test_the_cost_of_a_decision_grows_with_the_members_and_not_with_the_turns(monkeypatch):
-    placed = []
-    order = members_module.turn_order
-    monkeypatch.setattr(
-        members_module, "turn_order", lambda one, *how: placed.append(one.id) or order(one, *how)
-    )
-    monkeypatch.setattr(Rollout, "turn_of", None)  # it looks through all turns
-    cluster = [member(f"n{number}") for number in range(20)]
-    turns = [turn(one.id) for one in cluster[:5]]
-    shown = view(*cluster, rollout=rollout(*turns, budget=9), slots=[one.id for one in cluster[:5]])
-    assert rollout_step(shown, NOW_MS, ()) is None
-    assert not should_hand_over(shown, NOW_MS)
-    assert slot_request(shown, NOW_MS, (), ()).id == "n5"
-    assert placed == names(cluster[5:])  # each once
 
 
 def test_members_labelled_last_follow_the_master_after_all_other_turns():

@@ -323,8 +323,7 @@ MUTANTS = [
     Mutant(
         "CHECK end",
         "a rollout ends before its last node was judged",
-        "(member.health is not None and False for member in upgraded_members(snapshot))",
-        part="upgraded_members is_healthy",
+        "False",
     ),
     Mutant("health before", "a member is upgraded whose program may still recover", "True"),
     Mutant("health down", "the budget ignores unhealthy members"),
@@ -332,8 +331,7 @@ MUTANTS = [
     Mutant(
         "health blame",
         "a member that was unhealthy before counts against the version",
-        "snapshot.members.values()",
-        part="upgraded_members",
+        "snapshot.members.keys()",
     ),
     Mutant("health risen", "an automatic rollback goes below the acting version", "False"),
     Mutant("health spent", "a rollout continues after too many failures", "False"),
@@ -343,7 +341,7 @@ MUTANTS = [
     Mutant("turn disk", "a step begins before it is on disk", part="saving"),
     Mutant("turn check", "an interrupted step runs again without a check", part="check_only"),
     Mutant("turn fail", "a rollout continues after a failed step", "False"),
-    Mutant("turn last", "the master is upgraded together with others", "up"),
+    Mutant("turn last", "the master is upgraded together with others", "False"),
     Mutant("turn handover", "the master upgrades its own node without handing over", "True"),
     Mutant("turn half", "a version installed by a failed step does not run", "False"),
     Mutant(
@@ -399,8 +397,7 @@ MUTANTS = [
     Mutant(
         "R5",
         "only members that serve count",
-        "(m.installed for m in members if m.membership == 'serving')",
-        part="installed",
+        "(member.installed.key, member.installed.text) if member.membership == 'serving' else None",
     ),
     Mutant("R6", "a node ignores the end of its lease", "True"),
     Mutant("R7", "exclusion does not wait for the lease", "False"),
@@ -511,7 +508,7 @@ MUTANTS = [
     Mutant(
         "copy",
         "a master's copy of the record can be outdated",
-        "self.snapshot = replace(self.snapshot, record=record)",
+        "self.snapshot = self.snapshot.updated(record=record)",
         whole=True,
     ),
     Mutant("slow", "a slow node suspects others", "True"),

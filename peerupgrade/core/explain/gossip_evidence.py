@@ -56,7 +56,8 @@ def _gone_since_ms(member: Member, gossip: GossipView, now_ms: int) -> int:
     """
     known = gossip.sightings.get(member.id)
     if known is not None and known.heartbeat.condition is not Condition.LEFT:
-        return gossip.unreachable_since_ms(member.id, now_ms) if member.id in gossip.failed else 0
+        has_failed = known.heartbeat.condition is Condition.FAILED
+        return gossip.unreachable_since_ms(member.id, now_ms) if has_failed else 0
     is_other = bool(member.gossip) and member.id != gossip.observer
     return member.changed_at_ms if is_other else 0
 

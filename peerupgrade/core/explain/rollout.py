@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Health, HealthState, Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
@@ -17,18 +18,19 @@ from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.reasons import cluster
 from peerupgrade.core.reasons import rollout as reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.rollout.budget import down_and_budget, rollout_budget, slot_budget
+from peerupgrade.core.rollout.budget import down_and_budget, down_names, rollout_budget, slot_budget
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
     is_drained,
     members_not_back,
+    names_in_turn,
     nodes_left,
-    pending_members,
-    unhealthy_members,
-    upgraded_members,
+    pending_names,
+    unhealthy_names,
+    upgraded_names,
 )
 from peerupgrade.core.rollout.order import next_candidate
-from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_members
+from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_names
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress
@@ -48,7 +50,7 @@ def rollout_blockers(
 
     `unreachable` names the members that gossip cannot reach.
     """
-    pending = pending_members(snapshot)
+    pending = pending_names(snapshot)
     left = nodes_left(snapshot)
     yield reasons.under_way(rollout, left)
     for turn in rollout.turns:
@@ -61,12 +63,12 @@ def rollout_blockers(
         else:
             stopped = is_stopped(progress, turn)
             yield reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
-    yield from _preparing(snapshot, rollout, pending)
+    yield from _preparing(snapshot, rollout)
     yield from _paused(snapshot, rollout, unreachable)
     if not rollout.aborted:
         if pending:
             yield from _waiting(snapshot, record, rollout, now_ms)
-        yield from _down(record, pending, unreachable)
+        yield from _down(snapshot, record, unreachable)
         yield from _not_back(snapshot)
         if not rollout.rollback:
             yield from _unhealthy(snapshot, rollout, unreachable)
@@ -87,9 +89,7 @@ def _responds(member: Member, unreachable: Collection[str]) -> bool:
     return bool(member.gossip) and member.id not in unreachable
 
 
-def _preparing(
-    snapshot: Snapshot, rollout: Rollout, pending: Collection[Member]
-) -> Iterator[Blocker]:
+def _preparing(snapshot: Snapshot, rollout: Rollout) -> Iterator[Blocker]:
     """Yield failed preparations, and all others as one reason."""
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
@@ -99,17 +99,17 @@ def _preparing(
         yield reasons.turn_step(turn, member, progress, stopped=True, responds=True)
     names = [turn.node for turn in rollout.preparing if turn not in failed]
     if names:
-        yield reasons.preparing(rollout, names, len(unprepared_members(rollout, pending)))
+        yield reasons.preparing(rollout, names, len(unprepared_names(snapshot)))
 
 
-def drained_blockers(snapshot: Snapshot) -> Iterator[Blocker]:
-    """Yield members that are still drained after their upgrade, even if the rollout has ended."""
-    rollout = snapshot.record.rollout if snapshot.record is not None else None
+def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
+    """Return members that are still drained after their upgrade, even if the rollout has ended."""
+    drained = groups.names_where(snapshot, is_drained) - names_in_turn(snapshot)
     not_back = {member.id for member in members_not_back(snapshot)}
-    for name in sort_naturally(snapshot.members):
-        member = snapshot.members[name]
-        if is_drained(member) and (rollout is None or rollout.turn_of(name) is None):
-            yield reasons.drained(member, in_rollback=name in not_back)
+    return [
+        reasons.drained(member, in_rollback=member.id in not_back)
+        for member in groups.by_name(snapshot, drained)
+    ]
 
 
 def _paused(
@@ -121,9 +121,10 @@ def _paused(
         return
     if pause.by in {member.id for member in _worse_now(snapshot, rollout, unreachable)}:
         return
-    recovered = any(
-        member.id == pause.by and is_healthy(member.health) and member.id not in unreachable
-        for member in upgraded_members(snapshot)
+    recovered = (
+        pause.by in upgraded_names(snapshot)
+        and is_healthy(snapshot.members[pause.by].health)
+        and pause.by not in unreachable
     )
     yield reasons.paused(pause, recovered=recovered)
 
@@ -136,7 +137,7 @@ def _waiting(
         yield reasons.soaking(rollout, soak_ms, now_ms)
     stage_ms = stage_ends_at_ms(snapshot)
     if now_ms < stage_ms and rollout.pause is None:
-        yield reasons.in_stage(rollout, len(upgraded_members(snapshot)), stage_ms, now_ms)
+        yield reasons.in_stage(rollout, len(upgraded_names(snapshot)), stage_ms, now_ms)
     freeze = record.freeze_at(now_ms)
     if now_ms < begins_ms and freeze is not None:
         yield cluster.frozen(freeze)
@@ -145,9 +146,10 @@ def _waiting(
 
 
 def _down(
-    record: ClusterRecord, pending: Collection[Member], unreachable: Collection[str]
+    snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
-    for member in pending:
+    missed = down_names(snapshot).union(unreachable) & pending_names(snapshot)
+    for member in groups.by_name(snapshot, missed):
         if is_down(record, member) and not is_below_acting(record, member):
             yield reasons.member_down(member, "is down")
         elif member.id in unreachable:
@@ -165,8 +167,8 @@ def _unhealthy(
     snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
     """Yield unhealthy members, and whether the rollout has upgraded them."""
-    upgraded = {member.id for member in upgraded_members(snapshot)}
-    for member in unhealthy_members(snapshot):
+    upgraded = upgraded_names(snapshot)
+    for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
             found = reasons.unhealthy(
@@ -186,12 +188,8 @@ def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str
     """Return upgraded members that are unhealthy or unreachable: resuming would not help."""
     if rollout.rollback or rollout.aborted:
         return []
-    unhealthy = {member.id for member in unhealthy_members(snapshot)}
-    return [
-        member
-        for member in upgraded_members(snapshot)
-        if member.id in unhealthy or member.id in unreachable
-    ]
+    troubled = unhealthy_names(snapshot).union(unreachable)
+    return groups.by_name(snapshot, troubled & upgraded_names(snapshot))
 
 
 def _unreachable_after(
@@ -218,9 +216,7 @@ def _no_slot(
     down, budget = down_and_budget(snapshot, member)
     if len(down) >= budget:
         return
-    known_down = {
-        member.id: "is down" for member in snapshot.members.values() if is_down(record, member)
-    }
+    known_down = dict.fromkeys(down_names(snapshot), "is down")
     known_down |= {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}
     down, budget = down_and_budget(snapshot, member, unreachable)
     if len(down) >= budget:
@@ -243,22 +239,19 @@ def _no_slot(
         and not slot.rollout_id
         and not (name in snapshot.members and is_down(record, snapshot.members[name]))
     ]
-    stopped = {one.id for one in unhealthy_members(snapshot)}
+    stopped = unhealthy_names(snapshot)
     overdue = [one for one in idle if now_ms >= one.at_ms + _SLOT_IDLE_MS and one.id not in stopped]
     if overdue and not any(slot.rollout_id for slot in snapshot.slots.values()):
         for slot in overdue:
             yield reasons.slot_not_returned(slot, is_member=slot.id in snapshot.members)
     else:
         slots = [slot.id for slot in idle if slot.id in snapshot.members]
-        since_ms = _down_since_ms(snapshot, record, why)
+        since_ms = _down_since_ms(snapshot, why)
         yield reasons.budget_spent(member, budget, named, slots, since_ms)
 
 
-def _down_since_ms(snapshot: Snapshot, record: ClusterRecord, names: Collection[str]) -> int:
+def _down_since_ms(snapshot: Snapshot, names: Collection[str]) -> int:
     """Return when the last of these members went down; 0 if the store does not know."""
     slots = [slot.at_ms for slot in snapshot.slots.values() if slot.id in names]
-    members = [member for member in snapshot.members.values() if member.id in names]
-    return max(
-        [*slots, *(member.changed_at_ms for member in members if is_down(record, member))],
-        default=0,
-    )
+    down = (snapshot.members[name] for name in down_names(snapshot).intersection(names))
+    return max([*slots, *(member.changed_at_ms for member in down)], default=0)

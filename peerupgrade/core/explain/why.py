@@ -8,18 +8,19 @@ right remedy. Gossip and leases only add evidence; no decision depends on it.
 from __future__ import annotations
 
 from collections.abc import Collection
+from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
 from peerupgrade.core.explain.rollout import drained_blockers, rollout_blockers
-from peerupgrade.core.model.member import CONTRACTED
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import CONTRACTED, Member
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.members import MemberCode, contracted_early
 from peerupgrade.core.reasons.rollout import RolloutCode, may_need_action
-from peerupgrade.core.rollout.members import pending_members
+from peerupgrade.core.rollout.members import names_in_turn, pending_names
 
 _PASSES_WITHIN_MS = 10_000
 
@@ -34,24 +35,18 @@ def find_blockers(
         now_ms: the store's clock.
         unreachable: members that gossip cannot reach. A rollout counts them as down.
     """
-    found, record = [*drained_blockers(snapshot), *all_blockers(snapshot, now_ms)], snapshot.record
-    if record is not None:
-        found += [
-            contracted_early(record, snapshot.members[name])
-            for name in sort_naturally(snapshot.members)
-            if snapshot.members[name].failure.startswith(CONTRACTED)
-        ]
-    if record is None or record.rollout is None or not snapshot.verified:
-        return found
-    rollout = record.rollout
-    handled = {turn.node for turn in rollout.turns}
-    handled |= {member.id for member in pending_members(snapshot)}
-    all_return = rollout.rollback or rollout.downgrade
-    rolled_back = snapshot.members if all_return else rollout.rolling_back_set
+    record = snapshot.record
+    rollout = record.rollout if record is not None and snapshot.verified else None
+    if record is None or rollout is None:
+        return _without_rollout(snapshot, now_ms, frozenset())
+    handled = names_in_turn(snapshot) | pending_names(snapshot)
+    if rollout.rollback or rollout.downgrade:
+        expected: AbstractSet[str] = snapshot.members.keys()
+    else:  # a task installs nothing
+        expected = rollout.rolling_back_set | (frozenset() if rollout.task else handled)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
-    unhealthy = {
-        blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)
-    } | handled
+    unhealthy = {blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)}
+    known = set(shown)
 
     def is_handled(blocker: Blocker) -> bool:
         if rollout.task and blocker.code is not MemberCode.AWAY:
@@ -59,15 +54,27 @@ def find_blockers(
         return blocker.code.has(Trait.IN_ROLLOUT) and blocker.subject in handled
 
     def is_covered(blocker: Blocker) -> bool:
-        return (
-            blocker.code.has(Trait.OF_ROLLOUT)
-            or is_handled(blocker)
-            or blocker in shown  # a freeze, for example
-            or (blocker.code is MemberCode.OLDER_VERSION and blocker.subject in rolled_back)
-            or (blocker.code is MemberCode.PROGRAM_UNHEALTHY and blocker.subject in unhealthy)
-        )
+        if blocker.code is MemberCode.PROGRAM_UNHEALTHY:
+            return blocker.subject in unhealthy or blocker.subject in handled
+        # A freeze, for example, is known to both.
+        return is_handled(blocker) or blocker.code.has(Trait.OF_ROLLOUT) or blocker in known
 
+    found = _without_rollout(snapshot, now_ms, expected)
     return [*shown, *(blocker for blocker in found if not is_covered(blocker))]
+
+
+def _without_rollout(snapshot: Snapshot, now_ms: int, expected: AbstractSet[str]) -> list[Blocker]:
+    """Return the reasons that are not the rollout's own; `expected`: see `version_blockers`."""
+    found, record = drained_blockers(snapshot), snapshot.record
+    found += all_blockers(snapshot, now_ms, expected)
+    if record is not None:
+        early = groups.members_where(snapshot, _has_contracted_early)
+        found += [contracted_early(record, member) for member in early]
+    return found
+
+
+def _has_contracted_early(member: Member) -> bool:
+    return member.failure.startswith(CONTRACTED)
 
 
 def without_false_alarms(
@@ -86,7 +93,7 @@ def without_false_alarms(
             one = replace(one, action=action, is_passing=True)  # noqa: PLW2901
         passing = is_new and one.in_progress
         may_be_gone = one.may_be_gone and not passing and one.subject not in alive
-        shown.append(replace(one, may_be_gone=may_be_gone))
+        shown.append(one if may_be_gone is one.may_be_gone else replace(one, may_be_gone=False))
     return shown
 
 

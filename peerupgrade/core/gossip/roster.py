@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import MutableMapping, Sequence
+from collections.abc import Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import overload
@@ -77,15 +77,17 @@ class Roster:
         present: ids of the present nodes, in order.
         digest: hash of the present nodes' incarnations and numbers, independent of their order. It
             is equal on two nodes that know the same.
+        not_alive: the condition of each node that is not alive. It is replaced, never changed.
     """
 
     heartbeats: MutableMapping[str, Heartbeat] = field(default_factory=dict)
     present: tuple[str, ...] = ()
     digest: int = 0
+    not_alive: Mapping[str, Condition] = field(default_factory=dict)
 
     def clone(self) -> Roster:
         """Return a copy that changes independently."""
-        return Roster(dict(self.heartbeats), self.present, self.digest)
+        return Roster(dict(self.heartbeats), self.present, self.digest, self.not_alive)
 
     def update(self, heartbeat: Heartbeat) -> bool:
         """Add a heartbeat; return False if it is not new.
@@ -129,6 +131,11 @@ class Roster:
             self.heartbeats.pop(node_id, None)
         else:
             self.heartbeats[node_id] = new
+        if new is not None and new.condition is not Condition.ALIVE:
+            self.not_alive = {**self.not_alive, node_id: new.condition}
+        elif node_id in self.not_alive:
+            self.not_alive = others = dict(self.not_alive)
+            del others[node_id]
         if was != now:
             at = bisect_left(self.present, node_id)
             rest = self.present[at + was :]

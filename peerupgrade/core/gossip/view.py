@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 
 from msgspec import Struct
 
+from peerupgrade.core.gossip.detector import Contact
 from peerupgrade.core.gossip.machine import Gossip
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 
@@ -34,41 +36,37 @@ class GossipView(Struct, frozen=True):
         observer: id of that node.
         address: `host:port` of its gossip.
         sightings: by id.
+        not_alive: the condition of each of them that is not alive.
     """
 
     observer: str
     address: str
     sightings: Mapping[str, Sighting]
+    not_alive: Mapping[str, Condition]
 
     @property
     def unreachable(self) -> frozenset[str]:
         """Ids of nodes that are suspected or have failed."""
-        return _unreachable_ids(sighting.heartbeat for sighting in self.sightings.values())
+        return _ids(self.not_alive, *_UNREACHABLE)
 
     @property
     def failed(self) -> frozenset[str]:
         """Ids of nodes that have failed."""
-        sightings = self.sightings.items()
-        return frozenset(
-            i for i, sighting in sightings if sighting.heartbeat.condition is Condition.FAILED
-        )
+        return _ids(self.not_alive, Condition.FAILED)
 
-    @property
-    def alive(self) -> frozenset[str]:
-        """Ids of nodes that answer, or did a moment ago, as while they are restarted."""
-        return frozenset(
-            name
-            for name, one in self.sightings.items()
-            if one.heartbeat.condition is Condition.ALIVE
-            or (one.last_contact_s is not None and one.last_contact_s < _MOMENT_S)
-        )
+    def is_alive(self, node_id: str) -> bool:
+        """True if a node answers, or did a moment ago, as while it is restarted."""
+        if node_id not in self.not_alive:
+            return node_id in self.sightings
+        last_contact_s = self.sightings[node_id].last_contact_s
+        return last_contact_s is not None and last_contact_s < _MOMENT_S
 
     def unreachable_since_ms(self, node_id: str, now_ms: int) -> int:
         """Return the last contact with an unreachable node; 0: it is reachable, or unknown."""
-        known = self.sightings.get(node_id)
-        if known is None or known.last_contact_s is None or node_id not in self.unreachable:
+        if self.not_alive.get(node_id) not in _UNREACHABLE:
             return 0
-        return now_ms - round(known.last_contact_s * 1000)
+        last_contact_s = self.sightings[node_id].last_contact_s
+        return 0 if last_contact_s is None else now_ms - round(last_contact_s * 1000)
 
     def evidence(self, node_id: str) -> str:
         """Describe what is wrong with a node; "" if it is alive."""
@@ -90,32 +88,40 @@ class GossipView(Struct, frozen=True):
 
 def unreachable(gossip: Gossip) -> frozenset[str]:
     """Return the ids of nodes that are suspected or have failed."""
-    return _unreachable_ids(gossip.roster.heartbeats.values())
+    return _ids(gossip.roster.not_alive, *_UNREACHABLE)
 
 
 def failed(gossip: Gossip) -> frozenset[str]:
     """Return the ids of nodes that have failed."""
-    heartbeats = gossip.roster.heartbeats.values()
-    return frozenset(
-        heartbeat.id for heartbeat in heartbeats if heartbeat.condition is Condition.FAILED
-    )
+    return _ids(gossip.roster.not_alive, Condition.FAILED)
 
 
-def _unreachable_ids(heartbeats: Iterable[Heartbeat]) -> frozenset[str]:
-    return frozenset(
-        heartbeat.id for heartbeat in heartbeats if heartbeat.condition in _UNREACHABLE
-    )
+def _ids(not_alive: Mapping[str, Condition], *wanted: Condition) -> frozenset[str]:
+    return frozenset(node_id for node_id, condition in not_alive.items() if condition in wanted)
 
 
 def observe(observer: str, gossip: Gossip, now: float) -> GossipView:
     """Return what a node knows by gossip; `now`: its own clock."""
-    contacts = gossip.detector.contacts
-    sightings = {}
-    for node_id, heartbeat in gossip.roster.heartbeats.items():
-        contact = contacts.get(node_id)
-        sightings[node_id] = (
-            Sighting(heartbeat, max(0.0, now - contact.last_contact_s), contact.rtt_s)
-            if contact is not None
-            else Sighting(heartbeat)
-        )
-    return GossipView(observer, gossip.config.address, sightings)
+    sightings = _Sightings(dict(gossip.roster.heartbeats), dict(gossip.detector.contacts), now)
+    return GossipView(observer, gossip.config.address, sightings, gossip.roster.not_alive)
+
+
+@dataclass(frozen=True, slots=True)
+class _Sightings(Mapping[str, Sighting]):
+    """Makes each sighting when it is read: a scrape needs few of thousands."""
+
+    heartbeats: Mapping[str, Heartbeat]
+    contacts: Mapping[str, Contact]
+    now: float
+
+    def __getitem__(self, node_id: str) -> Sighting:
+        heartbeat, contact = self.heartbeats[node_id], self.contacts.get(node_id)
+        if contact is None:
+            return Sighting(heartbeat)
+        return Sighting(heartbeat, max(0.0, self.now - contact.last_contact_s), contact.rtt_s)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.heartbeats)
+
+    def __len__(self) -> int:
+        return len(self.heartbeats)

@@ -74,4 +74,4 @@ def with_renewed_lease(snapshot: Snapshot, name: str, lease_until_ms: int) -> Sn
     members, known = dict(snapshot.members), snapshot.members.get(name)
     if known is not None:
         members[name] = replace(known, lease_until_ms=lease_until_ms)
-    return replace(snapshot, members=members)
+    return snapshot.updated(members=members)

@@ -195,7 +195,7 @@ class Master:
         if is_newer(record, self.snapshot.record):
             if not record.data_layout.is_own_store:  # this renews the fences
                 return self.read_again(now)
-            self.snapshot = replace(self.snapshot, record=record)
+            self.snapshot = self.snapshot.updated(record=record)
         return self.decide(now)
 
     def reachability_changed(self, now: float) -> list[Effect]:
@@ -302,7 +302,7 @@ class Master:
         newer, record = known.record, snapshot.record
         if newer is None or record is None or newer.generation != record.generation:
             return changed
-        return replace(changed, record=newer) if is_newer(newer, record) else changed
+        return changed.updated(record=newer) if is_newer(newer, record) else changed
 
     def _has_clock_jumped(self, now: float, snapshot: Snapshot) -> bool:
         """True if the store's clock jumped ahead of ours, so exclusion timers restart (R7)."""
@@ -347,7 +347,7 @@ class Master:
                 self._stale = True
             # mutant: copy
             elif is_newer(record, self.snapshot.record):  # a later one may have arrived already
-                self.snapshot = replace(self.snapshot, record=record)
+                self.snapshot = self.snapshot.updated(record=record)
         return [Emit(EventName.COMMITTED, request.kind), *self.decide(now)]
 
     # --- deciding ---------------------------------------------------------------------------------

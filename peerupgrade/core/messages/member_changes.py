@@ -27,7 +27,7 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
         slot = slots.get(change.id)
         if slot is not None and change.member and change.member.membership is MembershipState.AWAY:
             slots = {**slots, change.id: replace(slot, was_away=True)}  # the store does the same
-    return replace(snapshot, members=members, members_revision=revision, slots=slots)
+    return snapshot.updated(members=members, members_revision=revision, slots=slots)
 
 
 def with_acknowledgements(snapshot: Snapshot, news: Sequence[FloorAcknowledged]) -> Snapshot:
@@ -43,4 +43,4 @@ def with_acknowledgements(snapshot: Snapshot, news: Sequence[FloorAcknowledged])
         # mutant: R19a, R19b
         if known.incarnation == one.incarnation and (one.epoch, one.floor_revision) == floor:
             members[one.id] = replace(known, acknowledged_revision=record.floor_revision)
-    return replace(snapshot, members=members)
+    return snapshot.updated(members=members)

@@ -34,9 +34,8 @@ def _sorted_names(names: tuple[str, ...]) -> Sequence[str]:
 
 def join_names(names: Collection[str], most: int = _NAMES_MAX) -> str:
     """Join names to a list, shortened to the first `most`."""
-    shown = sort_naturally(names)
-    more = len(shown) - most
-    return ", ".join(shown) if more <= 0 else f"{', '.join(shown[:most])} and {more} more"
+    shown, more = ", ".join(sorted(names, key=natural_key)[:most]), len(names) - most
+    return shown if more <= 0 else f"{shown} and {more} more"
 
 
 def escape_control_characters(text: str) -> str:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import wraps
+from functools import cached_property, wraps
 from typing import Any, TypeVar, TypeVarTuple
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
@@ -39,6 +40,17 @@ class Snapshot(Struct, frozen=True, dict=True):
     # While records are moved to a new layout: the parts of collections in the old one, and how many
     # records each still has. None: nothing is moved, or a partition of the old layout is silent.
     unmoved: Mapping[str, int] | None = None
+
+    @cached_property
+    def kept(self) -> dict[object, Any]:
+        """What `groups` keeps for this snapshot and its successors."""
+        return {}
+
+    def updated(self, **changes: Any) -> Snapshot:
+        """Return a successor with other fields."""
+        successor = replace(self, **changes)
+        successor.__dict__["kept"] = self.kept
+        return successor
 
     @property
     def verified(self) -> bool:

@@ -22,10 +22,13 @@ Decisions are only proposed here. The store refuses them if anything has changed
 
 from __future__ import annotations
 
+from operator import attrgetter
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import with_announced_steps
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.snapshot import Snapshot
@@ -37,7 +40,7 @@ from peerupgrade.core.raising.blockers import (
     highest_installed,
     hold_ended,
     is_raise_blocked,
-    next_acting,
+    lowest_installed,
     raise_holds,
     repartition_blockers,
     stored_formats,
@@ -186,7 +189,7 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
 
 
 def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
-    first = next_acting(snapshot.members.values())
+    first = lowest_installed(snapshot)
     if first is None or forming_blockers(snapshot, now_ms):
         return None
     # Nobody operates yet, so the level need not rise step by step.
@@ -257,7 +260,7 @@ def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
 
 
 def _track_upgrade(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
-    highest = highest_installed(snapshot.members.values())
+    highest = highest_installed(snapshot)
     assert record.acting is not None
     if highest is None:
         return None
@@ -272,7 +275,7 @@ def _track_upgrade(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> De
 
 
 def _begin_raise(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
-    target = next_acting(snapshot.members.values())
+    target = lowest_installed(snapshot)
     assert record.acting is not None
     if record.is_raising or target is None or target <= record.acting:
         return None
@@ -295,10 +298,10 @@ def _continue_raise(
     snapshot: Snapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     """Continue a raise whose admission floor is set, or withdraw the floor."""
-    target, lowest_installed = record.floor, next_acting(snapshot.members.values())
+    target, lowest = record.floor, lowest_installed(snapshot)
     assert target is not None
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
-    if lowest_installed is None or lowest_installed < target or is_held:
+    if lowest is None or lowest < target or is_held:
         return _withdraw_floor(snapshot, record)
     if is_raise_blocked(snapshot, now_ms):
         return None
@@ -386,17 +389,14 @@ def _completed(record: ClusterRecord, now_ms: int) -> ClusterRecord:
 
 
 def _with_lowest_supported(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
-    lowest = max((m.lowest for m in snapshot.members.values()), default=None)
+    supported = map(attrgetter("lowest"), snapshot.members.values())
+    lowest = max(supported, key=attrgetter("key"), default=None)
     return replace(record, lowest=lowest)
 
 
 def _inputs(snapshot: Snapshot) -> str:
     """Describe the installed versions that a decision was made from, for the history."""
-    by_version: dict[tuple[str, str], list[str]] = {}
-    for member in snapshot.members.values():
-        installed = member.installed
-        by_version.setdefault((installed.key, installed.text), []).append(member.id)
     return "; ".join(
-        f"{text}: {join_names(names, NAMES_IN_HISTORY_MAX)}"
-        for (_, text), names in sorted(by_version.items())
+        f"{version}: {join_names(groups.in_order(snapshot, names), NAMES_IN_HISTORY_MAX)}"
+        for version, names in groups.by_installed(snapshot)
     )

@@ -11,7 +11,7 @@ thousand members, a list of all would take most of its time.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 
 from peerupgrade.core.data.progress import (
@@ -21,15 +21,22 @@ from peerupgrade.core.data.progress import (
     members_with_steps,
     step_progress,
 )
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import (
     CONTRACTED,
     STILL_RUNNING,
     Member,
     MembershipState,
-    is_healthy,
+    holds_acting_version,
 )
+from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, members_by_name
+from peerupgrade.core.model.snapshot import (
+    Snapshot,
+    is_below_acting,
+    members_by_name,
+    once_for_each,
+)
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.reasons import cluster, data, members
@@ -39,27 +46,55 @@ from peerupgrade.core.reasons.rollout import raise_held
 
 def next_acting(members: Iterable[Member]) -> Version | None:
     """Return the lowest installed version of all members, reachable or not."""
-    return min((member.installed for member in members), default=None)  # mutant: R5
+    return min((member.installed for member in members), default=None)
 
 
-def highest_installed(members: Iterable[Member]) -> Version | None:
+def lowest_installed(snapshot: Snapshot) -> Version | None:
+    """Return the lowest installed version of all members, reachable or not: the next acting one."""
+    installed = groups.by_installed(snapshot)
+    return installed[0][0] if installed else None
+
+
+def highest_installed(snapshot: Snapshot) -> Version | None:
     """Return the version that the upgrade leads to."""
-    return max((member.installed for member in members), default=None)
+    installed = groups.by_installed(snapshot)
+    return installed[-1][0] if installed else None
 
 
 def has_raise_ahead(snapshot: Snapshot) -> bool:
     """True if every member has a newer version than the cluster acts at."""
-    record, lowest = snapshot.record, next_acting(snapshot.members.values())
+    record, lowest = snapshot.record, lowest_installed(snapshot)
     return record is not None and bool(record.acting and lowest and lowest > record.acting)
 
 
 def raise_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     """Return everything that blocks a raise of the acting version.
 
-    The list is also empty if there is nothing to raise to: compare `next_acting` with the acting
-    version.
+    The list is also empty if there is nothing to raise to: compare `lowest_installed` with the
+    acting version.
     """
-    return list(iterate_raise_blockers(snapshot, now_ms, members_by_name(snapshot)))
+    return list(iterate_raise_blockers(snapshot, now_ms, _blocking_members(snapshot)))
+
+
+@once_for_each
+def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
+    """List the members that block a raise or its settling, by name."""
+    if snapshot.record is None or snapshot.record.acting is None:
+        return []
+    record = groups.record_without_turns(snapshot)
+    return groups.members_where(snapshot, _is_blocking, record, _target(snapshot, record))
+
+
+def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) -> bool:
+    return (
+        _must_confirm(record, member)
+        or _has_unhealthy_program(member)
+        or bool(_member_blockers(member, record, target))
+    )
+
+
+def _target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
+    return record.floor if record.is_raising else lowest_installed(snapshot)
 
 
 def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
@@ -70,7 +105,7 @@ def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
 def iterate_raise_blockers(
     snapshot: Snapshot, now_ms: int, candidates: Collection[Member]
 ) -> Iterator[Blocker]:
-    """Yield what blocks a raise; `candidates`: the members, in any order."""
+    """Yield what blocks a raise; `candidates`: all members that may, in any order."""
     record = snapshot.record
     if record is None or record.acting is None:
         yield from forming_blockers(snapshot, now_ms)
@@ -81,8 +116,8 @@ def iterate_raise_blockers(
     yield from iterate_settle_blockers(snapshot, candidates)
     yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
-    target = record.floor if record.is_raising else next_acting(candidates)
-    if not any(member.membership is MembershipState.SERVING for member in candidates):
+    target = _target(snapshot, record)
+    if MembershipState.SERVING not in groups.by_membership(snapshot):
         yield cluster.no_serving_member(record)
     for member in candidates:
         yield from _member_blockers(member, record, target)
@@ -117,23 +152,20 @@ def _member_blockers(
 
 def program_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return members whose installed version is not running, or not long enough yet (R33)."""
-    return list(_program_blockers(members_by_name(snapshot)))
+    return list(_program_blockers(_blocking_members(snapshot)))
 
 
 def _program_blockers(candidates: Iterable[Member]) -> Iterator[Blocker]:
-    for member in candidates:
-        if (
-            member.membership is MembershipState.SERVING
-            and member.health is not None
-            and member.health.required
-            and not is_healthy(member.health)
-        ):
-            yield members.program_unhealthy(member)
+    return map(members.program_unhealthy, filter(_has_unhealthy_program, candidates))
+
+
+def _has_unhealthy_program(member: Member) -> bool:
+    return member.membership is MembershipState.SERVING and holds_acting_version(member)
 
 
 def settle_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return serving members that have not confirmed the acting version (R13)."""
-    return list(iterate_settle_blockers(snapshot, members_by_name(snapshot)))
+    return list(iterate_settle_blockers(snapshot, _blocking_members(snapshot)))
 
 
 def has_settled(snapshot: Snapshot) -> bool:
@@ -142,18 +174,13 @@ def has_settled(snapshot: Snapshot) -> bool:
 
 
 def iterate_settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterator[Blocker]:
-    """Yield what `settle_blockers` returns; `candidates`: the members, in any order."""
+    """Yield what `settle_blockers` returns; `candidates`: all members that may block."""
     record = snapshot.record
     if record is None or record.acting is None:
         return
     for member in candidates:
-        if member.membership is not MembershipState.SERVING:
-            continue  # it receives the acting version when it is admitted again
-        if member.operating_revision >= record.raised_revision:  # mutant: R13
+        if not _must_confirm(record, member):
             continue
-        # mutant: R13w
-        if member.operating is None and record.data is not None and member.lowest > record.data:
-            continue  # after lost writes, it waits until this record's data has been converted
         reason = members.not_confirmed(record, member)
         if member.failure.startswith(STILL_RUNNING):
             reason = members.still_running(record, member, reason.since_ms)
@@ -162,6 +189,18 @@ def iterate_settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) ->
                 member.id, record.acting, member.failure, reason.since_ms
             )
         yield reason
+
+
+def _must_confirm(record: ClusterRecord, member: Member) -> bool:
+    """True if the acting version cannot settle before the member has confirmed it."""
+    if member.membership is not MembershipState.SERVING:
+        return False  # it receives the acting version when it is admitted again
+    if member.operating_revision >= record.raised_revision:  # mutant: R13
+        return False
+    # After lost writes, it may wait until this record's data has been converted.
+    # mutant: R13w
+    waits = member.operating is None and record.data is not None and member.lowest > record.data
+    return not waits
 
 
 def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> list[Blocker]:
@@ -301,23 +340,25 @@ def _quarantine_left_s(snapshot: Snapshot, now_ms: int) -> int:
     return max(0, -(-(snapshot.quarantine_until_ms - now_ms) // 1000))
 
 
-def version_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return members whose installed version keeps the upgrade from completing."""
-    record = snapshot.record
-    highest = highest_installed(snapshot.members.values())
+def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset()) -> list[Blocker]:
+    """Return members whose installed version keeps the upgrade from completing.
+
+    `expected` names those that are not shown for having an older version than others.
+    """
+    record, highest = snapshot.record, highest_installed(snapshot)
     if record is None or record.acting is None or highest is None:
         return []
     last, found = record.rollout_end, []
-    skipped = set(last.skipped) if last is not None and last.rollback else ()
-    left_out = [
-        one.id
-        for one in members_by_name(snapshot)
-        if one.id in skipped and one.installed == highest
-    ]
-    for member in members_by_name(snapshot):
+    skipped = set(last.skipped if last is not None and last.rollback else ())
+    installed = groups.by_installed(snapshot)
+    older = frozenset[str]().union(*(names for one, names in installed if one < highest))
+    left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
+    older -= expected
+    standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
+    for member in groups.by_name(snapshot, older | standby):
         if is_below_acting(record, member):
             found.append(members.below_acting(record, member))
-        elif member.installed < highest:
+        elif member.id in older:
             since_ms = record.upgrade.started_at_ms if record.upgrade else 0
             since_ms = since_ms or member.changed_at_ms
             downgraded = last is not None and last.downgrade and member.installed == last.version
@@ -332,18 +373,20 @@ def version_blockers(snapshot: Snapshot) -> list[Blocker]:
     return found
 
 
-def all_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
+def all_blockers(
+    snapshot: Snapshot, now_ms: int, expected: AbstractSet[str] = frozenset()
+) -> list[Blocker]:
     """Return every blocker in the store's state except those of a rollout; see `explain/why`.
 
-    The list is empty if nothing is unfinished.
+    The list is empty if nothing is unfinished. `expected`: as for `version_blockers`.
     """
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:
         return raise_blockers(snapshot, now_ms)
-    versions = version_blockers(snapshot)
-    unfinished = (
-        versions or record.upgrade is not None or record.is_raising or not record.is_settled
-    )
+    versions = version_blockers(snapshot, expected)
+    is_changing = record.upgrade is not None or record.is_raising or not record.is_settled
+    differ = lowest_installed(snapshot) != highest_installed(snapshot)
+    unfinished = versions or differ or is_changing
     steps = step_blockers(snapshot, now_ms)
     if record.is_settled and record.data == record.acting:  # else the conversion waits for them
         steps += repartition_blockers(snapshot) or partition_blockers(snapshot)

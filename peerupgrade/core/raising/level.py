@@ -36,10 +36,11 @@ def next_level(snapshot: Snapshot) -> int | None:
     member must have the previous level on disk, so the levels in use never differ by more than one.
     """
     record = snapshot.record
-    # mutant: R36c
-    if record is None or not _speaks_higher_level(snapshot) or level_laggards(snapshot):
+    if record is None or not _is_idle(record):
         return None
-    return record.level + 1 if _is_idle(record) else None
+    if not _speaks_higher_level(snapshot) or level_laggards(snapshot):  # mutant: R36c
+        return None
+    return record.level + 1
 
 
 def level_laggards(snapshot: Snapshot) -> list[str]:

@@ -55,6 +55,8 @@ def withdrawal_blockers(snapshot: Snapshot) -> list[Blocker]:
     record = snapshot.record
     if record is None or not record.is_raising or record.probation is not None:
         return []
+    if not record.withdrawn_revision:
+        return []
     return [  # mutant: R37 floor
         not_withdrawn(record, member)
         for member in map(snapshot.members.__getitem__, sort_naturally(snapshot.members))

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down, once_for_each
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
 from peerupgrade.core.rollout.members import (
-    drained_members,
+    drained_names,
     is_rolling_back,
     is_unhealthy,
-    unhealthy_members,
-    upgraded_members,
+    names_in_turn,
+    unhealthy_names,
+    upgraded_names,
 )
 from peerupgrade.core.rollout.stages import upgrades_left
 
@@ -29,13 +31,13 @@ def down_and_budget(
     assert record is not None
     rollout = record.rollout
     assert rollout is not None
-    down = {turn.node for turn in rollout.turns}
+    down = set(names_in_turn(snapshot))
     down |= {node_id for node_id in unreachable if node_id in snapshot.members}
     budget = rollout_budget(snapshot)
     rolls_back = is_rolling_back(rollout, member)
     if not rolls_back and not is_unhealthy(member):  # else it is down anyway
-        down |= {member.id for member in unhealthy_members(snapshot)}  # mutant: health down
-        down |= {member.id for member in drained_members(snapshot)}  # mutant: turn down
+        down |= unhealthy_names(snapshot)  # mutant: health down
+        down |= drained_names(snapshot)  # mutant: turn down
     if not rolls_back:
         if is_below_acting(record, member):
             down.discard(member.id)  # it is down anyway
@@ -53,13 +55,14 @@ def slot_budget(snapshot: Snapshot, member: Member, unreachable: Collection[str]
     return rollout_budget(snapshot) - len(down - members_down_in_store(snapshot))
 
 
-@once_for_each
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that the store counts as down when it grants a slot."""
-    record = snapshot.record
-    assert record is not None
-    down = (member.id for member in snapshot.members.values() if is_down(record, member))
-    return frozenset(down).union(snapshot.slots)
+    return down_names(snapshot).union(snapshot.slots)
+
+
+def down_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that have not confirmed that they operate at the acting version."""
+    return groups.names_where(snapshot, is_down, groups.record_without_turns(snapshot))
 
 
 def has_too_many_failures(rollout: Rollout) -> bool:
@@ -79,4 +82,4 @@ def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members may be upgraded before the canary pause."""
     canary = rollout.strategy.canary
     # mutant: turn first
-    return max(0, canary - len(upgraded_members(snapshot))) if canary else len(snapshot.members)
+    return max(0, canary - len(upgraded_names(snapshot))) if canary else len(snapshot.members)

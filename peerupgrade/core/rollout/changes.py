@@ -92,7 +92,7 @@ def lift_pause_of(rollout: Rollout, node: str) -> Rollout:
 def with_rollout(snapshot: Snapshot, rollout: Rollout) -> Snapshot:
     """Return the snapshot as if this rollout had begun."""
     assert snapshot.record is not None
-    return replace(snapshot, record=replace(snapshot.record, rollout=rollout))
+    return snapshot.updated(record=replace(snapshot.record, rollout=rollout))
 
 
 def leave_out(snapshot: Snapshot, rollout: Rollout, names: Collection[str]) -> Rollout:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache
 from math import inf
+from operator import attrgetter
+from typing import Any, TypeAlias
 
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import HealthState, Member, is_healthy
 from peerupgrade.core.model.names import NaturalKey, natural_key
 from peerupgrade.core.model.record import ClusterRecord
@@ -18,10 +21,15 @@ from peerupgrade.core.model.versions import Version
 _LABEL, _LAST = "upgrade", "last"
 _DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,15})?")
 
+_Rank: TypeAlias = tuple[bool, bool, NaturalKey, tuple[bool, float, NaturalKey], str, NaturalKey]
 
-def turn_order(
-    member: Member, master: str, strategy: Strategy
-) -> tuple[bool, bool, NaturalKey, tuple[bool, float, NaturalKey], Version, NaturalKey, NaturalKey]:
+
+def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, NaturalKey]:
+    """Sort key: by rank, then by name."""
+    return _rank(member, master, strategy), natural_key(member.id)
+
+
+def _rank(member: Member, master: str, strategy: Strategy) -> _Rank:
     """Sort key: oldest version first, zone by zone, then the master, then members labelled last.
 
     With `one_zone`, each zone is finished before the next one begins, whatever its versions. So the
@@ -34,9 +42,8 @@ def turn_order(
     last, first = is_last(member), member.zone if strategy.one_zone else ""
     value = member.labels.get(strategy.order_by) if strategy.order_by else ""
     late = member.id == master and not last
-    zone, name = natural_key(member.zone), natural_key(member.id)
     chosen = (value is None, _number(value or ""), natural_key(value or ""))
-    return (last, late, natural_key(first), chosen, member.installed, zone, name)
+    return (last, late, natural_key(first), chosen, member.installed.key, natural_key(member.zone))
 
 
 def _number(text: str) -> float:
@@ -52,30 +59,43 @@ def is_last(member: Member) -> bool:
 @once_for_each
 def pending_members(snapshot: Snapshot) -> Sequence[Member]:
     """List the members whose upgrade or rollback has not begun, in order."""
-    record = snapshot.record
-    if record is None or record.rollout is None:
-        return []
-    rollout, master = record.rollout, record.master
-    under_way = {turn.node for turn in rollout.turns}
-    found = [
-        member
-        for member in snapshot.members.values()
-        if member.id not in under_way
-        and needs_turn(record, rollout, member)
-        and (member.id not in rollout.skipped_set or member.id in rollout.rolling_back_set)
-    ]
+    places, under_way = _by_place(snapshot), names_in_turn(snapshot)
+    found: list[Member] = []
+    for place in sorted(places):
+        found += groups.by_name(snapshot, places[place] - under_way)
+    return found
+
+
+@once_for_each
+def pending_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the `pending_members`."""
+    return frozenset[str]().union(*_by_place(snapshot).values()) - names_in_turn(snapshot)
+
+
+def _by_place(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
+    if snapshot.record is None or snapshot.record.rollout is None:
+        return {}
+    return groups.grouped(snapshot, _place, groups.record_without_turns(snapshot))
+
+
+def _place(record: ClusterRecord, member: Member) -> tuple[Any, ...] | None:
+    """Sort key of a member that needs a turn; None if it needs none, or is left out."""
+    rollout = record.rollout
+    assert rollout is not None
+    rolls_back_alone = member.id in rollout.rolling_back_set
+    is_left_out = member.id in rollout.skipped_set and not rolls_back_alone
+    if is_left_out or not needs_turn(record, rollout, member):
+        return None
     if rollout.rollback:  # in reverse order
-        return sorted(
-            found, key=lambda member: (member.id == master, upgrade_number(rollout, member))
-        )
-    returning, strategy = rollout.rolling_back_set, rollout.strategy
-    return sorted(
-        found,
-        key=lambda member: (
-            member.id not in returning,
-            turn_order(member, master, strategy),
-        ),
-    )
+        return member.id == record.master, upgrade_number(rollout, member)
+    return not rolls_back_alone, _rank(member, record.master, rollout.strategy)
+
+
+@once_for_each
+def names_in_turn(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the members that have a turn now."""
+    rollout = snapshot.record.rollout if snapshot.record is not None else None
+    return frozenset([turn.node for turn in rollout.turns] if rollout is not None else ())
 
 
 def is_rolling_back(rollout: Rollout, member: Member) -> bool:
@@ -168,20 +188,18 @@ def is_unhealthy(member: Member) -> bool:
     return member.health is not None and member.health.state is HealthState.UNHEALTHY
 
 
-@once_for_each
-def unhealthy_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List members whose program is not known to be healthy, unless an operator skipped them."""
-    members, left_out = snapshot.members.values(), _skipped_by_operator(snapshot)
-    return [
-        member for member in members if not is_healthy(member.health) and member.id not in left_out
-    ]
+def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return members whose program is not known to be healthy, unless an operator skipped them."""
+    return groups.names_where(snapshot, _may_be_unhealthy) - _skipped_by_operator(snapshot)
 
 
-@once_for_each
-def drained_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List members that are still drained, unless an operator skipped them."""
-    members, left_out = snapshot.members.values(), _skipped_by_operator(snapshot)
-    return [member for member in members if is_drained(member) and member.id not in left_out]
+def _may_be_unhealthy(member: Member) -> bool:
+    return not is_healthy(member.health)
+
+
+def drained_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that are still drained, unless an operator skipped them."""
+    return groups.names_where(snapshot, is_drained) - _skipped_by_operator(snapshot)
 
 
 def is_drained(member: Member) -> bool:
@@ -190,48 +208,66 @@ def is_drained(member: Member) -> bool:
     return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED
 
 
-def _skipped_by_operator(snapshot: Snapshot) -> set[str]:
+def _skipped_by_operator(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of members that were skipped by an operator, not by the rollout itself."""
     rollout = snapshot.record.rollout if snapshot.record is not None else None
-    return set(rollout.skipped) - set(rollout.failed) if rollout is not None else set()
+    return rollout.skipped_set.difference(rollout.failed) if rollout is not None else frozenset()
+
+
+def upgraded_members(snapshot: Snapshot) -> list[Member]:
+    """List members whose upgrade in this rollout is complete."""
+    return groups.by_name(snapshot, upgraded_names(snapshot))
 
 
 @once_for_each
-def upgraded_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List members whose upgrade in this rollout is complete."""
-    record = snapshot.record
-    if record is None or record.rollout is None:
-        return []
-    rollout, version = record.rollout, record.rollout.version
-    under_way = {turn.node for turn in rollout.turns}
-    return [
-        member
-        for member in snapshot.members.values()
-        if member.id not in under_way
-        and is_work_of(rollout, member.turn_progress)
-        and member.installed.satisfies(version)
+def upgraded_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the `upgraded_members`."""
+    return _names_where(snapshot, _is_upgraded) - names_in_turn(snapshot)
+
+
+def _is_upgraded(record: ClusterRecord, member: Member) -> bool:
+    rollout = record.rollout
+    assert rollout is not None
+    return (
+        is_work_of(rollout, member.turn_progress)
+        and member.installed.satisfies(rollout.version)
         and member.id not in rollout.skipped_set
-    ]
+    )
+
+
+def _names_where(
+    snapshot: Snapshot, test: Callable[[ClusterRecord, Member], bool]
+) -> frozenset[str]:
+    """Return the members that pass a test about the rollout; none if there is no rollout."""
+    if snapshot.record is None or snapshot.record.rollout is None:
+        return frozenset()
+    return groups.names_where(snapshot, test, groups.record_without_turns(snapshot))
 
 
 def failed_after_upgrade(
     snapshot: Snapshot, failed: Collection[str] = ()
 ) -> list[tuple[Member, str]]:
     """List upgraded members that have become unhealthy or unreachable, with the reason."""
+    troubled = groups.names_where(snapshot, is_unhealthy).union(failed)
+    if not troubled:
+        return []
+    blamed = upgraded_names(snapshot)  # mutant: health blame
     found = []
-    for member in upgraded_members(snapshot):  # mutant: health blame
-        health = member.health
-        if health is not None and health.state is HealthState.UNHEALTHY:
+    for member in groups.by_name(snapshot, troubled.intersection(blamed)):
+        health, how = member.health, "became unreachable"
+        if health is not None and is_unhealthy(member):
             how = f"is unhealthy: {health.note}"
-        elif member.id in failed:
-            how = "became unreachable"
-        else:
-            continue
         assert snapshot.record is not None
         assert snapshot.record.rollout is not None
         what = snapshot.record.rollout.result_text(member.installed)
         found.append((member, f"{member.id} {what}, and {how}"))
-    return sorted(found, key=lambda one: natural_key(one[0].id))
+    return found
+
+
+def last_joined_ms(snapshot: Snapshot, names: Collection[str]) -> int:
+    """Return when the last of some members was started; 0 if there are none."""
+    members = map(snapshot.members.__getitem__, names)
+    return max(map(attrgetter("joined_at_ms"), members), default=0)
 
 
 def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
@@ -241,19 +277,21 @@ def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:
     """List the members that were rolled back and do not serve yet, unless they were skipped."""
-    record = snapshot.record
-    rollout = record.rollout if record is not None else None
-    if record is None or rollout is None or not rollout.rollback:
+    rollout = snapshot.record.rollout if snapshot.record is not None else None
+    if rollout is None or not rollout.rollback:
         return []
-    under_way = {turn.node for turn in rollout.turns}
-    return [
-        member
-        for member in changed_members(snapshot, rollout)
-        if member.id not in rollout.skipped_set
-        and member.id not in under_way
+    return groups.by_name(snapshot, _names_where(snapshot, _is_not_back) - names_in_turn(snapshot))
+
+
+def _is_not_back(record: ClusterRecord, member: Member) -> bool:
+    rollout = record.rollout
+    assert rollout is not None
+    return (
+        is_work_of(rollout, member.turn_progress)
+        and member.id not in rollout.skipped_set
         and not needs_turn(record, rollout, member)
         and (is_drained(member) or is_down(record, member))
-    ]
+    )
 
 
 def nodes_left(snapshot: Snapshot) -> list[str]:
@@ -261,7 +299,7 @@ def nodes_left(snapshot: Snapshot) -> list[str]:
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     turns = rollout.turns if rollout is not None else ()
     others = (*pending_members(snapshot), *members_not_back(snapshot))
-    return [*(turn.node for turn in turns), *(member.id for member in others)]
+    return [*(turn.node for turn in turns), *map(attrgetter("id"), others)]
 
 
 def passed_by_raise(

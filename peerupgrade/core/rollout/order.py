@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Sequence
+from itertools import chain, islice
 
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
@@ -15,9 +17,10 @@ from peerupgrade.core.rollout.members import (
     is_rolling_back,
     is_unhealthy,
     pending_members,
+    pending_names,
     target_version,
 )
-from peerupgrade.core.rollout.preparation import is_available, unprepared_members
+from peerupgrade.core.rollout.preparation import due_to_prepare, is_available
 from peerupgrade.core.rollout.timing import may_begin_at_ms, recovers_until_ms, soaks_until_ms
 
 _TOGETHER_MAX = 50  # nodes that are taken down by one commit, which every node receives
@@ -25,7 +28,7 @@ _TOGETHER_MAX = 50  # nodes that are taken down by one commit, which every node 
 
 def next_members(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
-) -> list[Member]:
+) -> Sequence[Member]:
     """Return the members to take down now, in order; none if the budget is used up.
 
     Args:
@@ -33,16 +36,21 @@ def next_members(
         now_ms: the store's clock.
         unreachable: members that gossip cannot reach. They count as down, whatever the store knows.
     """
-    candidates = _candidates(snapshot, now_ms, frozenset(unreachable))
-    record = snapshot.record
-    if not candidates or record is None or record.rollout is None:
+    return _next_members(snapshot, now_ms, frozenset(unreachable))
+
+
+@once_for_each
+def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) -> list[Member]:
+    candidates, record = _candidates(snapshot, now_ms, unreachable), snapshot.record
+    first = next(candidates, None)
+    if first is None or record is None or record.rollout is None:
         return []
-    first, one_zone = candidates[0], record.rollout.strategy.one_zone
+    one_zone = record.rollout.strategy.one_zone
     known, budget = down_and_budget(snapshot, first, unreachable)
     if len(known) >= budget:  # mutant: R29v
         return []
     found, down = [first], {*known, first.id}
-    for member in () if _is_alone(record, first) else candidates[1:]:
+    for member in () if _is_alone(record, first) else candidates:
         if one_zone and member.zone != first.zone:
             continue
         counts_down = down - {member.id} if is_below_acting(record, member) else down
@@ -74,12 +82,11 @@ def next_candidate(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> Member | None:
     """Return the next member, regardless of the budget; arguments as for `next_members`."""
-    return next(iter(_candidates(snapshot, now_ms, frozenset(unreachable))), None)
+    return next(_candidates(snapshot, now_ms, unreachable), None)
 
 
-@once_for_each
-def _candidates(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) -> list[Member]:
-    """Return the members that can be taken down, regardless of the budget, in order.
+def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -> Iterator[Member]:
+    """Yield the members that can be taken down, regardless of the budget, in order.
 
     The master and members labelled last wait until all other node upgrades have ended.
 
@@ -89,25 +96,50 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) ->
     """
     record = snapshot.record
     if record is None or record.rollout is None or record.rollout.aborted:
-        return []
+        return
     assert record.floor is not None
-    rollout, floor, pending = record.rollout, record.floor, pending_members(snapshot)
-    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not any(  # mutant: S25
-        is_available(record, member, unreachable) for member in unprepared_members(rollout, pending)
+    rollout, floor = record.rollout, record.floor
+    # mutant: S25
+    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(
+        snapshot, unreachable
     )
-    up = [  # mutant: R37 turn
+    zones = _zones_down(snapshot, rollout)
+    up = (  # mutant: R37 turn
         member
-        for member in pending
-        if is_available(record, member, unreachable)
+        for member in _most_urgent_first(snapshot, rollout, upgrades_allowed=upgrades_allowed)
+        if zones <= {member.zone}
+        and is_available(record, member, unreachable)
         and target_version(rollout, member) >= floor  # R37: else a probation is being withdrawn
-        and _fits_zone(snapshot, rollout, member)
-        and (
-            _may_roll_back(rollout, member)
-            or (upgrades_allowed and _can_be_upgraded(record, member, now_ms))
-        )
-    ]
-    up.sort(key=lambda member: not (is_rolling_back(rollout, member) or _is_first(member)))
-    return [] if up and rollout.turns and _is_alone(record, up[0]) else up  # mutant: turn last
+        and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
+    )
+    first = next(up, None)
+    if first is None:
+        return
+    if rollout.turns and _is_alone(record, first):  # mutant: turn last
+        return
+    yield first
+    yield from up
+
+
+def _most_urgent_first(
+    snapshot: Snapshot, rollout: Rollout, *, upgrades_allowed: bool
+) -> Iterator[Member]:
+    """Yield the pending members that may be upgraded or rolled back now.
+
+    A pause does not delay the rollback of an unhealthy member.
+    """
+    pending = pending_members(snapshot)
+    if rollout.rollback and rollout.pause is None:
+        return iter(pending)
+    if rollout.rollback or not upgrades_allowed:
+        names = rollout.rolling_back_set & pending_names(snapshot)
+        return islice((member for member in pending if member.id in names), len(names))
+    urgent = rollout.rolling_back_set | groups.names_where(snapshot, _is_first)
+    urgent &= pending_names(snapshot)
+    return chain(
+        islice((member for member in pending if member.id in urgent), len(urgent)),
+        (member for member in pending if member.id not in urgent),
+    )
 
 
 def _is_first(member: Member) -> bool:
@@ -140,16 +172,11 @@ def _may_upgrade_now(snapshot: Snapshot, now_ms: int) -> bool:
     return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
 
 
-def _may_roll_back(rollout: Rollout, member: Member) -> bool:
-    """True unless paused; a pause does not delay the rollback of an unhealthy member."""
-    return member.id in rollout.rolling_back_set or (rollout.rollback and rollout.pause is None)
-
-
-def _fits_zone(snapshot: Snapshot, rollout: Rollout, member: Member) -> bool:
+def _zones_down(snapshot: Snapshot, rollout: Rollout) -> set[str]:
+    """Return the zones to which further turns are confined."""
     if not rollout.strategy.one_zone:  # mutant: turn zone
-        return True
-    down = (snapshot.members.get(turn.node) for turn in rollout.turns)
-    return all(other is None or other.zone == member.zone for other in down)
+        return set()
+    return {member.zone for turn in rollout.turns if (member := snapshot.members.get(turn.node))}
 
 
 def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()) -> bool:

@@ -13,15 +13,22 @@ nothing, because the previous version was installed before.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
+from itertools import islice
 
 from msgspec.structs import replace
 
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
-from peerupgrade.core.rollout.members import is_rolling_back, parse_id, pending_members
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down, once_for_each
+from peerupgrade.core.rollout.members import (
+    is_rolling_back,
+    parse_id,
+    pending_members,
+    pending_names,
+)
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 
@@ -36,21 +43,35 @@ def has_prepared(rollout: Rollout, member: Member) -> bool:
     return parse_id(last.turn) > parse_id(rollout.id) and last.version == rollout.version
 
 
-def unprepared_members(rollout: Rollout, pending: Iterable[Member]) -> list[Member]:
-    """List the members that must still prepare, of those that wait for their upgrade."""
-    if rollout.task:
-        return []
-    return [
-        member
-        for member in pending
-        if not is_rolling_back(rollout, member) and not has_prepared(rollout, member)
-    ]
+@once_for_each
+def unprepared_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that must still prepare, of those that wait for their upgrade."""
+    unprepared = groups.names_where(snapshot, _must_prepare, groups.record_without_turns(snapshot))
+    return unprepared and unprepared & pending_names(snapshot)
+
+
+def _must_prepare(record: ClusterRecord, member: Member) -> bool:
+    rollout = record.rollout
+    assert rollout is not None
+    return not (rollout.task or is_rolling_back(rollout, member) or has_prepared(rollout, member))
+
+
+def due_to_prepare(snapshot: Snapshot, unreachable: Collection[str]) -> frozenset[str]:
+    """Return the members that must still prepare, and can."""
+    unprepared = unprepared_names(snapshot)
+    if not unprepared:
+        return unprepared
+    up = groups.names_where(snapshot, _is_up, groups.record_without_turns(snapshot))
+    return (unprepared & up).difference(unreachable)
+
+
+def _is_up(record: ClusterRecord, member: Member) -> bool:
+    return not is_down(record, member) or is_below_acting(record, member)  # mutant: R31t
 
 
 def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
     """True if the member is up, or on standby because it needs the upgrade."""
-    up = not is_down(record, member) or is_below_acting(record, member)  # mutant: R31t
-    return up and member.id not in unreachable
+    return _is_up(record, member) and member.id not in unreachable
 
 
 def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
@@ -74,18 +95,13 @@ def next_preparations(
     assert record is not None
     rollout = record.rollout
     assert rollout is not None
-    pending = [] if rollout.aborted else pending_members(snapshot)
-    due = {
-        member.id: member
-        for member in unprepared_members(rollout, pending)
-        if is_available(record, member, unreachable)
-    }
+    due = frozenset[str]() if rollout.aborted else due_to_prepare(snapshot, unreachable)
     kept = tuple(turn for turn in rollout.preparing if turn.node in due)
-    if rollout.pause is not None:
+    others = due.difference(turn.node for turn in kept)
+    if rollout.pause is not None or not others:
         return kept
-    begun = {turn.node for turn in kept}
     free = max(0, rollout.strategy.preparing - len(kept))
-    waiting = [name for name in due if name not in begun][:free]
+    waiting = islice((one.id for one in pending_members(snapshot) if one.id in others), free)
     return (*kept, *(Turn(record.next_id, name, rollout.version, now_ms) for name in waiting))
 
 

@@ -14,7 +14,13 @@ from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, 
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.stages import parse_stages
 from peerupgrade.core.rollout.budget import rollout_budget
-from peerupgrade.core.rollout.members import needs_turn, parse_id, pending_members, turn_order
+from peerupgrade.core.rollout.members import (
+    names_in_turn,
+    needs_turn,
+    parse_id,
+    pending_names,
+    turn_order,
+)
 from peerupgrade.core.rollout.preparation import has_prepared
 from peerupgrade.core.rollout.timing import bakes_until_ms, soaks_until_ms
 from peerupgrade.core.rollout.turns import turn_progress
@@ -53,7 +59,7 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
         snapshot.members.values(),
         key=lambda member: turn_order(member, record.master, rollout.strategy),
     )
-    waiting = {member.id for member in pending_members(snapshot)}
+    waiting = pending_names(snapshot)
     parts = tuple(_part(record, rollout, member, waiting) for member in members)
     done = sum(part.state == "done" for part in parts)
     remaining_s = _remaining_s(snapshot, rollout, len(waiting))
@@ -89,10 +95,11 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
     if record is None or record.rollout is None:
         return None
     rollout, members = record.rollout, snapshot.members
-    waiting = {member.id for member in pending_members(snapshot)}
-    others = ({turn.node for turn in rollout.turns} | rollout.skipped_set) & members.keys()
-    states = Counter(_part(record, rollout, members[name], ()).state for name in others - waiting)
-    return states + Counter(waiting=len(waiting), done=len(members) - len(others | waiting))
+    waiting, in_turn = pending_names(snapshot), names_in_turn(snapshot) & members.keys()
+    left_out = (rollout.skipped_set & members.keys()) - waiting - in_turn
+    skipped = sum(needs_turn(record, rollout, members[name]) for name in left_out)
+    states = Counter(waiting=len(waiting), in_progress=len(in_turn), skipped=skipped)
+    return states + Counter(done=len(members) - states.total())
 
 
 def _part(

@@ -94,4 +94,4 @@ def slots_after(snapshot: Snapshot, request: TakeSlot | ReturnSlot, now_ms: int)
         member = snapshot.members.get(node_id)
         if isinstance(request, TakeSlot) and member is not None:
             slots[node_id] = Slot(node_id, request.by, now_ms, member.incarnation)
-    return replace(snapshot, slots=slots)
+    return snapshot.updated(slots=slots)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.stages import RolloutStage, parse_stages
-from peerupgrade.core.rollout.members import pending_members, upgraded_members
+from peerupgrade.core.rollout.members import last_joined_ms, pending_names, upgraded_names
 
 
 def current_stage(rollout: Rollout) -> RolloutStage | None:
@@ -21,14 +21,14 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
     stage, members = current_stage(rollout), len(snapshot.members)
     if stage is None:
         return members
-    return max(0, stage.size_for(members) - len(upgraded_members(snapshot)))
+    return max(0, stage.size_for(members) - len(upgraded_names(snapshot)))
 
 
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
     """Return the stage if all its members have been upgraded, and others have not."""
     if rollout.rollback or rollout.turns or upgrades_left(snapshot, rollout):
         return None
-    return current_stage(rollout) if pending_members(snapshot) else None
+    return current_stage(rollout) if pending_names(snapshot) else None
 
 
 def stage_ends_at_ms(snapshot: Snapshot) -> int:
@@ -40,13 +40,13 @@ def stage_ends_at_ms(snapshot: Snapshot) -> int:
     stage = completed_stage(snapshot, rollout) if rollout is not None else None
     if rollout is None or stage is None or stage.wait_ms is None:
         return 0
-    began = [member.joined_at_ms for member in upgraded_members(snapshot)]
-    return max([rollout.turn_ended_at_ms, *began]) + stage.wait_ms
+    joined_ms = last_joined_ms(snapshot, upgraded_names(snapshot))
+    return max(rollout.turn_ended_at_ms, joined_ms) + stage.wait_ms
 
 
 def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:
     """Begin the next stage that is larger than what has been upgraded."""
-    have, members = len(upgraded_members(snapshot)), len(snapshot.members)
+    have, members = len(upgraded_names(snapshot)), len(snapshot.members)
     stages = parse_stages(rollout.strategy.stages)
     done = rollout.stages_done
     while done < len(stages) and stages[done].size_for(members) <= have:

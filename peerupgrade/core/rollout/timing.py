@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from peerupgrade.core.calendar.dates import moment_ms
 from peerupgrade.core.calendar.windows import opens_at_ms
-from peerupgrade.core.model.member import Member, is_healthy
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import Member, holds_acting_version
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.rollout.members import unhealthy_members, upgraded_members
+from peerupgrade.core.rollout.members import last_joined_ms, unhealthy_names, upgraded_names
 
 _RECOVERY_MS = 10_000
 
@@ -34,8 +35,7 @@ def soaks_until_ms(snapshot: Snapshot) -> int:
     rollout = record.rollout if record is not None else None
     if rollout is None or not rollout.strategy.soak_ms or rollout.rollback:
         return 0
-    began = [member.joined_at_ms for member in upgraded_members(snapshot)]
-    began_ms = max([rollout.turn_ended_at_ms, *began])
+    began_ms = max(rollout.turn_ended_at_ms, last_joined_ms(snapshot, upgraded_names(snapshot)))
     return began_ms + rollout.strategy.soak_ms if began_ms else 0
 
 
@@ -57,13 +57,10 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
     rollout = record.rollout if record is not None else None
     if rollout is None or not rollout.strategy.bake_ms or rollout.rollback or rollout.aborted:
         return 0
-    version = rollout.version
-    began = [
-        member.joined_at_ms
-        for member in snapshot.members.values()
-        if member.installed.satisfies(version) and member.id not in rollout.skipped_set
-    ]
-    began_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, *began)
+    installed = groups.by_installed(snapshot)
+    have = frozenset[str]().union(*(n for one, n in installed if one.satisfies(rollout.version)))
+    joined_ms = last_joined_ms(snapshot, have - rollout.skipped_set)
+    began_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, joined_ms)
     return began_ms + rollout.strategy.bake_ms
 
 
@@ -74,8 +71,6 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """
     until_ms = bakes_until_ms(snapshot)
     if until_ms:
-        return now_ms < until_ms or bool(unhealthy_members(snapshot))  # mutant: bake end
-    return any(  # mutant: CHECK end
-        member.health is not None and member.health.required and not is_healthy(member.health)
-        for member in upgraded_members(snapshot)
-    )
+        return now_ms < until_ms or bool(unhealthy_names(snapshot))  # mutant: bake end
+    unjudged = groups.names_where(snapshot, holds_acting_version)
+    return not unjudged.isdisjoint(upgraded_names(snapshot))  # mutant: CHECK end

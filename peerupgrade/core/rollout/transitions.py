@@ -44,15 +44,15 @@ from peerupgrade.core.rollout.members import (
     is_rolling_back,
     members_not_back,
     passed_by_raise,
-    pending_members,
+    pending_names,
     target_version,
-    upgraded_members,
+    upgraded_names,
 )
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.preparation import (
     failed_preparations,
     next_preparations,
-    unprepared_members,
+    unprepared_names,
 )
 from peerupgrade.core.rollout.progress import outcome
 from peerupgrade.core.rollout.slots import has_slot
@@ -77,10 +77,9 @@ def _is_finished(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> bool:
     if rollout.aborted:
         return True
     if rollout.prepare_only:
-        unprepared = unprepared_members(rollout, pending_members(snapshot))
-        return rollout.pause is None and not unprepared
+        return rollout.pause is None and not unprepared_names(snapshot)
     # mutant: review end
-    if pending_members(snapshot) or (rollout.pause is not None and not rollout.rollback):
+    if pending_names(snapshot) or (rollout.pause is not None and not rollout.rollback):
         return False
     if rollout.rollback:
         return not members_not_back(snapshot)  # mutant: R40 serve
@@ -98,7 +97,7 @@ def _holds_its_own_probation(snapshot: Snapshot, rollout: Rollout) -> bool:
     upgrade them by hand, a rollout with a probation would never end.
     """
     waits = rollout.on_probation and bool(rollout.rolling_back) and not rollout.rollback
-    return waits and not pending_members(snapshot) and has_raise_ahead(snapshot)
+    return waits and not pending_names(snapshot) and has_raise_ahead(snapshot)
 
 
 def rollout_step(
@@ -292,8 +291,8 @@ def _leave_out(
 def _pause_for_review(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     record, strategy = snapshot.record, rollout.strategy
     assert record is not None
-    have = len(upgraded_members(snapshot))
-    all_have = not canaries_left(snapshot, rollout) or (have > 0 and not pending_members(snapshot))
+    have = len(upgraded_names(snapshot))
+    all_have = not canaries_left(snapshot, rollout) or (have > 0 and not pending_names(snapshot))
     if strategy.canary and rollout.pause is None and all_have:
         why = f"{have} members {rollout.mark}: check them, then resume"
         reviewed = replace(rollout, strategy=dataclasses.replace(strategy, canary=0))
@@ -301,7 +300,7 @@ def _pause_for_review(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Deci
     stage = _end_stage(snapshot, rollout, now_ms)
     if stage is not None:
         return stage
-    returning = any(is_rolling_back(rollout, member) for member in pending_members(snapshot))
+    returning = rollout.rolling_back_set & pending_names(snapshot)
     if has_too_many_failures(rollout) and rollout.pause is None and not returning:
         why = f"{', '.join(rollout.failed)} failed; failures allowed: {strategy.failures}"
         return _pause(record, rollout, _FAILURES, why, now_ms)
@@ -315,7 +314,7 @@ def _end_stage(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
     # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):
         return None
-    following, have = begin_next_stage(snapshot, rollout), len(upgraded_members(snapshot))
+    following, have = begin_next_stage(snapshot, rollout), len(upgraded_names(snapshot))
     if stage.wait_ms is None:
         why = f"{have} members {rollout.mark}: check them, then resume"
         return _pause(record, following, _STAGE, why, now_ms)
@@ -351,7 +350,7 @@ def _begin_probation(
     ends = rollout.rollback or rollout.aborted or rollout.prepare_only or rollout.on_probation
     if ends or rollout.task or not rollout.strategy.probation_ms or not has_raise_ahead(snapshot):
         return None
-    have = len(upgraded_members(snapshot))
+    have = len(upgraded_names(snapshot))
     # A pause after the first nodes would be too late, if operators have upgraded them by hand.
     strategy = dataclasses.replace(rollout.strategy, canary=0)
     trying = replace(rollout, strategy=strategy, on_probation=True)

@@ -1,0 +1,156 @@
+"""Groups of members, which are updated only for the members that have changed.
+
+Theory of operation: in a rollout the master decides, and is scraped, after every few changes of
+thousands of members. So rules do not loop over the members. They give `grouped` a function that
+classifies one member, and the groups stay with the snapshot and its successors (see
+`Snapshot.updated`). The function sees nothing but the member and the given terms, so its result
+holds until one of them changes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
+from itertools import compress
+from operator import is_not
+from typing import Any, TypeVar, TypeVarTuple
+
+from msgspec.structs import replace
+
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.names import natural_key, sort_naturally
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.snapshot import Snapshot, once_for_each
+from peerupgrade.core.model.versions import Version
+
+_Group = TypeVar("_Group", bound=Hashable)
+_Terms = TypeVarTuple("_Terms")
+
+_NOBODY = frozenset[str]()
+_FEW = 16  # a sixteenth of the members is sorted faster than it is picked from all
+
+
+@dataclass(slots=True)
+class _Grouping:
+    """What one function has returned for some members under some terms."""
+
+    terms: tuple[Any, ...]
+    members: Mapping[str, Member] = field(default_factory=dict)
+    group_of: dict[str, Any] = field(default_factory=dict)
+    groups: Mapping[Any, frozenset[str]] = field(default_factory=dict)
+
+    def move(self, group_of: Mapping[str, Any]) -> None:
+        """Put members into other groups. Earlier results stay as they were."""
+        moved = defaultdict[Any, list[str]](list)  # into each group, or out of it
+        for name, group in group_of.items():
+            before = self.group_of.get(name)
+            if group != before:
+                moved[before].append(name)
+                moved[group].append(name)
+        self.group_of |= group_of
+        moved.pop(None, None)
+        groups = dict(self.groups)
+        for group, names in moved.items():
+            if now := groups.pop(group, _NOBODY).symmetric_difference(names):
+                groups[group] = now
+        self.groups = groups
+
+
+def grouped(
+    snapshot: Snapshot, classify: Callable[[*_Terms, Member], _Group | None], *terms: *_Terms
+) -> Mapping[_Group, frozenset[str]]:
+    """Return the names of the members in each group, in no particular order.
+
+    Args:
+        snapshot: of the store.
+        classify: returns the group of a member; None: it is in none. A function of a module, not a
+            closure: it is the key under which the groups are kept.
+        terms: its first arguments. When they change, all members are classified again.
+    """
+    known: _Grouping | None = snapshot.kept.get(classify)
+    if known is None or known.terms != terms:
+        known = snapshot.kept[classify] = _Grouping(terms)
+    members = snapshot.members
+    if known.members is not members:
+        changed, gone = _differences(snapshot, known.members)
+        known.move({name: classify(*terms, members[name]) for name in changed} | gone)
+        known.members = members
+    return known.groups
+
+
+def _differences(
+    snapshot: Snapshot, before: Mapping[str, Member]
+) -> tuple[Collection[str], dict[str, None]]:
+    """Return the names of the members that are new or have changed, and of those that are gone.
+
+    Most groupings were last updated together, so the next one gets the same result.
+    """
+    members, last = snapshot.members, snapshot.kept.get(_differences)
+    if last is None or last[0] is not before or last[1] is not members:
+        changed = compress(members, map(is_not, members.values(), map(before.get, members)))
+        found = list(changed), dict.fromkeys(before.keys() - members.keys())
+        last = snapshot.kept[_differences] = (before, members, found)
+    return last[2]
+
+
+def names_where(
+    snapshot: Snapshot, test: Callable[[*_Terms, Member], bool], *terms: *_Terms
+) -> frozenset[str]:
+    """Return the names of the members that pass a test; arguments as for `grouped`."""
+    return grouped(snapshot, test, *terms).get(True, _NOBODY)
+
+
+def members_where(
+    snapshot: Snapshot, test: Callable[[*_Terms, Member], bool], *terms: *_Terms
+) -> list[Member]:
+    """List the members that pass a test, by name; arguments as for `grouped`."""
+    return by_name(snapshot, names_where(snapshot, test, *terms))
+
+
+def by_name(snapshot: Snapshot, names: AbstractSet[str]) -> list[Member]:
+    """List some members in the natural order of their names."""
+    return list(map(snapshot.members.__getitem__, in_order(snapshot, names)))
+
+
+def in_order(snapshot: Snapshot, names: AbstractSet[str]) -> list[str]:
+    """Sort the names of some members naturally."""
+    if len(names) * _FEW < len(snapshot.members):
+        return sorted(names, key=natural_key)
+    return list(filter(names.__contains__, sort_naturally(snapshot.members)))
+
+
+@once_for_each
+def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
+    """Return the record as a term for `grouped`: without what every commit of a rollout changes."""
+    assert snapshot.record is not None
+    rollout = snapshot.record.rollout
+    if rollout is not None:
+        rollout = replace(
+            rollout, turns=(), preparing=(), turn_ended_at_ms=0, turns_done=0, turns_duration_ms=0
+        )
+    return replace(snapshot.record, revision=0, rollout=rollout)
+
+
+def by_membership(snapshot: Snapshot) -> Mapping[MembershipState, frozenset[str]]:
+    """Return the names of the members in each membership state."""
+    return grouped(snapshot, _membership)
+
+
+def _membership(member: Member) -> MembershipState:
+    return member.membership
+
+
+@once_for_each
+def by_installed(snapshot: Snapshot) -> list[tuple[Version, frozenset[str]]]:
+    """List each installed version, oldest first, with the names of its members.
+
+    Every spelling and every build has an entry of its own.
+    """
+    groups = grouped(snapshot, _installed)
+    return [(Version(*version), groups[version]) for version in sorted(groups)]
+
+
+def _installed(member: Member) -> tuple[str, str] | None:
+    return member.installed.key, member.installed.text  # mutant: R5
