@@ -12,7 +12,7 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Mapping
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from typing import Any, TypeVar, get_args, get_type_hints
 
 import msgspec
@@ -36,11 +36,8 @@ _NESTED = (ClusterRecord, Member)
 _BY_TEXT: Mapping[type, Callable[[str], object]] = {
     int: int,
     bool: "1".__eq__,
-    MembershipState: MembershipState,
+    MembershipState: cache(MembershipState),
 }
-# Computed once per type, because every node reads every message.
-_READERS: dict[type, Mapping[str, tuple[Callable[[Any], object], bool]]] = {}
-_KEY_NAMES: dict[type, Mapping[str, str]] = {}
 _VERSION, _KEY = re.compile(VERSION_CHARACTERS), re.compile("[0-9]+")
 _DECODER = msgspec.json.Decoder(_Fields)
 _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
@@ -184,7 +181,8 @@ class _RecordWriter:
 
 def _to_fields(value: object) -> _Fields:
     fields: _Fields = {}
-    for name, key_name in _key_names(type(value)).items():
+    kind: type = type(value)
+    for name, key_name in _key_names(kind).items():
         item = getattr(value, name)
         if key_name:
             fields[name] = item.text if item else ""
@@ -224,14 +222,13 @@ _WRITERS: dict[type, Callable[[Any], str | dict[str, str]]] = {
 }
 
 
+@cache
 def _key_names(kind: type) -> Mapping[str, str]:
     """Map the names of the fields to the name of the key entry, or to "" if it is no version."""
-    if kind not in _KEY_NAMES:
-        _KEY_NAMES[kind] = {
-            name: f"{name}_key" if Version in (hint, *get_args(hint)) else ""
-            for name, hint in get_type_hints(kind).items()
-        }
-    return _KEY_NAMES[kind]
+    return {
+        name: f"{name}_key" if Version in (hint, *get_args(hint)) else ""
+        for name, hint in get_type_hints(kind).items()
+    }
 
 
 def _from_fields(kind: type[_T], fields: Mapping[str, Any]) -> _T:
@@ -247,17 +244,17 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
     Raises:
         DataError: one cannot be read.
     """
-    values: dict[str, Any] = {}
-    keys = _key_names(kind)
-    for name, (read, optional) in _readers(kind).items():
-        text = fields.get(name)
-        if text is None:
+    values, readers = dict[str, Any](), _readers(kind)
+    for name, text in fields.items():
+        reader = readers.get(name)
+        if reader is None:
             continue
+        read, optional, key_name = reader
         try:
             if optional and text == "":
                 values[name] = None
-            elif keys[name]:
-                values[name] = _read_version(text, fields.get(keys[name]))
+            elif key_name:
+                values[name] = _read_version(text, fields.get(key_name))
             else:
                 values[name] = read(text)
         # TypeError: a map instead of text.
@@ -269,11 +266,11 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
     return values
 
 
-def _readers(kind: type) -> Mapping[str, tuple[Callable[[Any], object], bool]]:
-    """Map the fields to the function that reads them, and whether "" means None."""
-    if kind not in _READERS:
-        _READERS[kind] = {name: _reader(hint) for name, hint in get_type_hints(kind).items()}
-    return _READERS[kind]
+@cache
+def _readers(kind: type) -> Mapping[str, tuple[Callable[[Any], object], bool, str]]:
+    """Map the fields to the function that reads them, whether "" means None, and their key."""
+    hints = get_type_hints(kind)
+    return {name: (*_reader(hints[name]), key) for name, key in _key_names(kind).items()}
 
 
 def _reader(hint: Any) -> tuple[Callable[[Any], object], bool]:
@@ -286,7 +283,7 @@ def _reader_of(kind: Any) -> Callable[[Any], object]:
     if kind in _NESTED:
         return partial(_read_nested, kind)
     if kind is str:
-        return _as_text
+        return str.__str__  # it refuses anything else
     # Scripts write numbers as text, because Lua numbers are not exact.
     return _BY_TEXT.get(kind) or msgspec.json.Decoder(kind, strict=False).decode
 
@@ -297,6 +294,7 @@ def _read_nested(kind: type, fields: Any) -> object:
     return record_from_fields(fields) if kind is ClusterRecord else _from_fields(kind, fields)
 
 
+@lru_cache(maxsize=64)  # all members have the same few
 def _read_version(text: Any, key: Any) -> Version:
     """Read a version; gossip omits the keys of PEP 440 versions, which follow from the text."""
     if not key:
@@ -304,12 +302,6 @@ def _read_version(text: Any, key: Any) -> Version:
     if not (_VERSION.fullmatch(text) and _KEY.fullmatch(key)):
         raise ValueError(f"{text!r:.200} with the key {key!r:.200} is not a version")
     return Version(key, text)
-
-
-def _as_text(text: Any) -> str:
-    if not isinstance(text, str):
-        raise ValueError(f"{text!r:.200} is not text")  # noqa: TRY004 - wrong data, not a wrong argument
-    return text
 
 
 # --- persisted state ------------------------------------------------------------------------------

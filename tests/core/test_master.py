@@ -187,6 +187,16 @@ def test_a_conflict_causes_an_immediate_read():
     assert requested(effects) == [ReadSnapshot()]
 
 
+def test_a_conflict_with_changes_that_have_arrived_needs_no_read():
+    master, (asked,) = began(snapshot(record(), member("a", "2.0")))
+    known = asked.request.members_revision
+    master.receive_news(1.0, [MemberChanged("b", member("b"), known + 1)])
+    conflict = Conflict(View(record(), "server"))
+    (again,) = master.replied(1.0, asked.call, conflict)
+    assert again.request.members_revision == known + 1
+    assert requested(master.replied(1.0, again.call, conflict)) == [ReadSnapshot()]
+
+
 def test_a_fenced_master_writes_nothing():
     master, (asked,) = began(snapshot(record(), member("a", "2.0")))
     assert master.replied(1.0, asked.call, Fenced(View(record(), "server"))) == []

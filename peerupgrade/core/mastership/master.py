@@ -37,6 +37,7 @@ from peerupgrade.core.messages.effects import (
 from peerupgrade.core.messages.member_changes import with_acknowledgements, with_changes
 from peerupgrade.core.messages.replies import (
     Audited,
+    Conflict,
     Done,
     Failed,
     Fenced,
@@ -264,11 +265,21 @@ class Master:
                     self._durable = False  # it may have been written, and may get lost
                 return [self.timers.set(Timer.DECIDE, now + _RETRY_S)]
             case _:  # refused, conflict or unverified
-                self._stale = True
+                self._stale = self._stale or not self._has_caught_up(request, reply)
                 lost_race = isinstance(request, Commit) and not request.repair
                 if not lost_race:  # anything else could repeat itself endlessly
                     return [self.timers.set(Timer.DECIDE, now + _RETRY_S)]
         return effects + self.decide(now)
+
+    def _has_caught_up(self, request: Request, reply: Reply) -> bool:
+        """True if a commit has met changes of members that have reached the copy since.
+
+        While thousands of members were read again, the next one would change.
+        """
+        snapshot = self.snapshot
+        if not (isinstance(request, Commit) and isinstance(reply, Conflict) and snapshot):
+            return False
+        return snapshot.members_revision > request.members_revision
 
     def _snapshot_read(self, now: float, snapshot: Snapshot) -> list[Effect]:
         if not self._since_ms or self._has_clock_jumped(now, snapshot):  # mutant: R7d
