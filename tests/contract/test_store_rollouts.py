@@ -16,6 +16,7 @@ from peerupgrade.core.messages.requests import (
     Exclude,
     Init,
     Leave,
+    ReadSnapshot,
     ReleaseHold,
     ReturnSlot,
     SetDowngrade,
@@ -81,6 +82,29 @@ class TestSlot:
         await told(stage, back, Refused, "no_slot")
         await told(stage, replace(back, others=("b", "c")), Done)
         assert not stage.state.slots
+
+    @pytest.mark.asyncio
+    async def test_a_request_may_name_more_members_than_lua_can_unpack(self, stage):
+        await formed(stage)
+        others = tuple(f"n{number}" for number in range(10_000))
+        await told(stage, ReturnSlot("a", "ann", others=others), Refused, "no_slot")
+
+    @pytest.mark.asyncio
+    async def test_a_member_cannot_pass_as_serving_by_what_it_writes(self, stage):
+        await formed(stage, V1, admit(), admit("b", "b1"))
+        await stage.call(serves(stage, "b", 2))
+        text = '"membership":"serving","operating_revision":"99"'
+        await stage.call(serves(stage, "a", 1, membership=MembershipState.AWAY, failure=text))
+        await told(stage, TakeSlot("b", "ann", 1), Refused, "budget_spent")
+
+    @pytest.mark.asyncio
+    async def test_a_snapshot_reuses_the_members_that_have_not_changed(self, stage):
+        await formed(stage, V1, admit(), admit("b", "b1"))
+        before = (await stage.call(ReadSnapshot())).snapshot.members
+        await stage.call(serves(stage, "a", 1, failure="full"))
+        after = (await stage.call(ReadSnapshot())).snapshot.members
+        assert after["b"] is before["b"]
+        assert (before["a"].failure, after["a"].failure) == ("", "full")
 
     @pytest.mark.asyncio
     async def test_members_that_are_down_anyway_count(self, stage):

@@ -204,6 +204,7 @@ class RedisStore:
         self.known: ClusterRecord | None = None
         self.newest: ClusterRecord | None = None
         self.has_all_data = True
+        self._members: Mapping[str, Member] = {}  # of the last snapshot, by their stored text
 
     def learn(self, record: ClusterRecord) -> None:
         """Take note of a record that was read or broadcast, so that replies need not contain it."""
@@ -338,7 +339,17 @@ class RedisStore:
             self.learn(view.record)
         elif fields:
             self.known = None
-        return _read_reply(raw, view, fields)
+        if raw[0] == "all":
+            return SnapshotRead(_snapshot(view, fields, self._read_members(raw[4]), *raw[5:]))
+        return _read_reply(raw, view)
+
+    def _read_members(self, stored: Sequence[str]) -> dict[str, Member]:
+        """Read only the members that have changed: thousands would block the event loop."""
+        known, texts = self._members, stored[1::2]
+        self._members = {
+            text: known.get(text) or member_from_fields(_decode(text)) for text in texts
+        }
+        return dict(zip(stored[::2], map(self._members.__getitem__, texts), strict=True))
 
     async def _call_durably(self, request: Request) -> Reply:
         async with self._writer.use(_DOING[type(request)]) as line:
@@ -373,16 +384,14 @@ def _arguments(request: Request, known: ClusterRecord | None) -> Mapping[str, ob
     return fields
 
 
-def _read_reply(raw: Sequence[Any], view: View, fields: Mapping[str, str]) -> Reply:
-    """Convert the reply of a script; `fields`: of the record's hash, as far as it has them."""
+def _read_reply(raw: Sequence[Any], view: View) -> Reply:
+    """Convert the reply of a script."""
     status, rest = raw[0], raw[4:]
     if status in _PLAIN:
         return _PLAIN[status](view)
     match status:
         case "view":
             return view
-        case "all":
-            return SnapshotRead(_snapshot(view, fields, *rest))
         case "seeds":
             return SeedsFound(tuple(rest[0]))
         case "admitted":
@@ -443,7 +452,7 @@ def _number(fields: Mapping[str, str], name: str) -> int:
 def _snapshot(
     view: View,
     fields: Mapping[str, str],
-    members: list[str],
+    members: Mapping[str, Member],
     excluded: list[str],
     now_ms: str,
     collections: list[Any],
@@ -451,9 +460,7 @@ def _snapshot(
 ) -> Snapshot:
     return Snapshot(
         record=view.record,
-        members={
-            node_id: member_from_fields(_decode(text)) for node_id, text in _map(members).items()
-        },
+        members=members,
         members_revision=_number(fields, "_members_revision"),
         now_ms=int(now_ms),
         identity=view.identity,

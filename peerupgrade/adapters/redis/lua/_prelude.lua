@@ -175,7 +175,9 @@ end
 
 -- Returns the members whose slots a request names.
 local function asked_ids()
-  return {request.id, unpack(cjson.decode(request.others))}
+  local ids = cjson.decode(request.others) -- too many for unpack
+  table.insert(ids, 1, request.id)
+  return ids
 end
 
 local function put_slot(slot)

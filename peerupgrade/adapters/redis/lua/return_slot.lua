@@ -19,7 +19,7 @@ for _, id in ipairs(ids) do
   local may = request.outcome == 'gone'
   if known then
     local is_up = is_healthy(known) or request.token ~= '' -- a rollout looks at that itself
-  local was_down = (slot.was_away == '1' and is_up) or known.incarnation ~= slot.incarnation
+    local was_down = (slot.was_away == '1' and is_up) or known.incarnation ~= slot.incarnation
     may = not is_down(known) and (was_down or request.outcome == 'unused')
     if known.membership == 'standby' and request.outcome == 'unused' then
       may = true -- it counts as down even without the slot

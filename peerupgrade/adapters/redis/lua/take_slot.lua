@@ -26,8 +26,15 @@ end
 if #missing > 0 then
   local down = {} -- or may be taken down at any moment
   for _, text_of in ipairs(redis.call('HVALS', MEMBERS)) do
-    local other = cjson.decode(text_of)
-    down[other.id] = is_down(other) or nil
+    -- Decoding thousands of members would block the server; most are plainly up.
+    local _, at = string.find(text_of, '"operating_revision":"', 1, true)
+    local revision = at and tonumber(string.match(text_of, '^%d+', at + 1) or '')
+    local is_up = revision and revision >= tonumber(record.raised_revision)
+      and string.find(text_of, '"membership":"serving"', 1, true)
+    if not is_up then
+      local other = cjson.decode(text_of)
+      down[other.id] = is_down(other) or nil
+    end
   end
   for _, some in ipairs({slot_ids(), missing}) do
     for _, id in ipairs(some) do
