@@ -19,7 +19,7 @@ from peerupgrade.api.view import Finding
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.messages.replies import Failed, SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import PeerUpgradeError
@@ -175,7 +175,7 @@ def _check_releases(snapshot: Snapshot) -> list[Finding]:
         return [Finding("ok", "peerupgrade", text)]
     held = [member.id for member in members if member.highest_level <= record.level]
     hint = "install the newest release everywhere" + (
-        f"; {', '.join(sort_naturally(held))} speak no higher level" if held else ""
+        f"; {join_names(held)} speak no higher level" if held else ""
     )
     return [Finding("warning", "peerupgrade", text, hint)]
 

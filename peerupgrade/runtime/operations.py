@@ -68,6 +68,7 @@ from peerupgrade.secrecy import masked
 _STORE_TIMEOUT_S = 1.5
 _REPORT_INTERVAL_S = 1.0
 _COMMAND_ATTEMPTS = 10
+_HINTED_MAX = 5  # nodes
 
 
 @dataclass(slots=True, kw_only=True)
@@ -459,7 +460,8 @@ class Operations:
         ]
         hint = f"start a program with {wanted} that registers them and calls `await node.serve()`"
         if able:
-            hint = f"ask a node that has them: --node {' or --node '.join(sort_naturally(able))}"
+            some = sort_naturally(able)[:_HINTED_MAX]
+            hint = f"ask a node that has them: --node {' or --node '.join(some)}"
         return RefusedError(f"node {self._name!r} {reason}", rule=Rule.NO_CODECS, hint=hint)
 
 

@@ -14,9 +14,11 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.rollout import order
+from peerupgrade.core.rollout.commands import AbortRollout, apply_command
 from peerupgrade.core.rollout.progress import rollout_states, rollout_view
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.errors import RefusedError
 from tests.core.builders import member
 from tests.core.rollouts import HEALTHY, NOW_MS, at, brought, health, rollout, turn, view
 from tests.support.values import replace
@@ -72,6 +74,15 @@ def test_no_member_is_compared_with_all_others(work, half):
     Name.comparisons = 0
     work(snapshot)
     assert Name.comparisons <= 20 * 400
+
+
+def test_a_refusal_and_the_history_name_a_few_of_thousands():
+    ids = [f"n{number}" for number in range(2_000)]
+    rolling_back = view(*map(brought, ids), rollout=rollout(rollback=True))
+    with pytest.raises(RefusedError, match=r"nodes left: n0, n1, n2, n3, n4 and 1995 more"):
+        apply_command(rolling_back, AbortRollout("ann"))
+    ended = rollout_step(view(*map(member, ids), rollout=rollout(skipped=tuple(ids))), NOW_MS, ())
+    assert ended.inputs.endswith("n18, n19 and 1980 more, done")
 
 
 def lines_run(work, *arguments):

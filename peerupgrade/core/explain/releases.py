@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.names import join_names, sort_naturally
 
 
 def releases_text(members: Iterable[Member]) -> tuple[str, bool]:
@@ -14,5 +14,5 @@ def releases_text(members: Iterable[Member]) -> tuple[str, bool]:
     by_name = {member.id: member for member in members}
     for member in map(by_name.__getitem__, sort_naturally(by_name)):
         releases.setdefault(member.release or "an unknown release", []).append(member.id)
-    text = "; ".join(f"{release} on {', '.join(names)}" for release, names in releases.items())
+    text = "; ".join(f"{release} on {join_names(names)}" for release, names in releases.items())
     return text, len(releases) > 1

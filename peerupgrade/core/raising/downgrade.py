@@ -29,7 +29,7 @@ from peerupgrade.core.data.progress import format_version, step_versions
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.names import natural_key, sort_naturally
+from peerupgrade.core.model.names import join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule, rule_text
@@ -92,10 +92,8 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
             how_to_end(record.rollout),
         )
     if record.upgrade is not None or record.is_raising or record.data != record.acting:
-        above = sort_naturally(
-            m.id for m in snapshot.members.values() if m.installed != record.acting
-        )
-        others = f", and {', '.join(above)} have another version installed" if above else ""
+        above = [one.id for one in snapshot.members.values() if one.installed != record.acting]
+        others = f", and {join_names(above)} have another version installed" if above else ""
         yield Obstacle(
             Rule.UPGRADE_UNDER_WAY,
             f"an upgrade is in progress: the cluster acts at {record.acting}{others}",

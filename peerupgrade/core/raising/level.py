@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
@@ -19,9 +19,9 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
     if record is None or record.level >= level:  # mutant: R36 gate
         return
     members = snapshot.members.values()
-    older = sort_naturally(member.id for member in members if member.highest_level < level)
+    older = join_names([member.id for member in members if member.highest_level < level])
     if older:
-        why = f"{', '.join(older)} would ignore {what}: the release of peerupgrade there is too old"
+        why = f"{older} would ignore {what}: the release of peerupgrade there is too old"
         hint = "replace it; see peerupgrade guide deploy"
     else:
         why = f"the cluster still uses protocol level {record.level}, which does not know {what}"

@@ -16,7 +16,7 @@ from peerupgrade.core.admission import decide_admission
 from peerupgrade.core.messages.requests import SetDowngrade, SetFreezes, SetRepartition, SetRollout
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
@@ -222,10 +222,10 @@ def _roll_back_ended(
     keep = _not_restorable(snapshot, record, rollback)
     rollback = roll_back_all(rollback, keep=keep)
     if not pending_members(with_rollout(snapshot, rollback)):
-        back = sort_naturally(member.id for member in changed_members(snapshot, rollback))
+        back = [member.id for member in changed_members(snapshot, rollback)]
         raise RefusedError(
             f"no node has {last.version} from the last rollout"
-            + (f": {', '.join(back)} got the previous version back" if back else ""),
+            + (f": {join_names(back)} got the previous version back" if back else ""),
             rule=Rule.NOTHING_TO_ROLL_BACK,
             hint="peerupgrade members lists the installed versions",
         )
@@ -245,7 +245,7 @@ def _rollback_hint(snapshot: Snapshot, record: ClusterRecord) -> str:
     if last is None:
         return ""
     left = pending_members(with_rollout(snapshot, _as_rollback(last, AbortRollout(""), 0)))
-    names = ", ".join(sort_naturally(member.id for member in left))
+    names = join_names([member.id for member in left])
     return f"; or remove {last.version} from {names}: upgrade abort --rollback" if left else ""
 
 
@@ -410,7 +410,7 @@ def _change(snapshot: Snapshot, rollout: Rollout, command: _RolloutCommand) -> t
 
 
 def _already_aborted(rollout: Rollout) -> RefusedError:
-    down = ", ".join(turn.node for turn in rollout.turns)
+    down = join_names([turn.node for turn in rollout.turns])
     ends = f"it ends when {down} is back" if down else "it ends in a moment"
     restore = "; to restore the previous versions: upgrade abort --rollback"
     restore = restore if rollout.can_be_rolled_back else ""
@@ -479,7 +479,7 @@ def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple
 def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
     return RefusedError(
         f"the rollout to {rollout.version} is being rolled back already; nodes left:"
-        f" {', '.join(nodes_left(snapshot)) or 'none'}",
+        f" {join_names(nodes_left(snapshot)) or 'none'}",
         rule=Rule.ROLLING_BACK,
         hint="wait until every node has its previous version; to stop it: upgrade pause; to leave a"
         " node at its version: upgrade skip NODE",

@@ -184,7 +184,7 @@ def _prepare(
             return step
     if preparing == rollout.preparing:
         return None
-    names = join_names([turn.node for turn in preparing], NAMES_IN_HISTORY_MAX) or "none is left"
+    names = _names([turn.node for turn in preparing]) or "none is left"
     return _commit(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
 
 
@@ -302,7 +302,7 @@ def _pause_for_review(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Deci
         return stage
     returning = rollout.rolling_back_set & pending_names(snapshot)
     if has_too_many_failures(rollout) and rollout.pause is None and not returning:
-        why = f"{', '.join(rollout.failed)} failed; failures allowed: {strategy.failures}"
+        why = f"{_names(rollout.failed)} failed; failures allowed: {strategy.failures}"
         return _pause(record, rollout, _FAILURES, why, now_ms)
     return None
 
@@ -322,6 +322,10 @@ def _end_stage(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
     return _commit(DecisionKind.STAGE_ENDED, record, following, why)
 
 
+def _names(names: Collection[str]) -> str:
+    return join_names(names, NAMES_IN_HISTORY_MAX)
+
+
 def _pause(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
     paused = replace(rollout, pause=Hold(by, why, now_ms))
     return _commit(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
@@ -336,7 +340,7 @@ def _finish(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | Non
     record = snapshot.record
     assert record is not None
     if _holds_its_own_probation(snapshot, rollout):
-        released, names = replace(rollout, rolling_back=()), ", ".join(rollout.rolling_back)
+        released, names = replace(rollout, rolling_back=()), _names(rollout.rolling_back)
         return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, released, f"{names}: rollback over")
     if not _is_finished(snapshot, rollout, now_ms):
         return None
@@ -380,7 +384,7 @@ def _end_rollout(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision:
         rollout.task,
         rollout.downgrade,
     )
-    skipped = f", without {', '.join(rollout.skipped)}" if rollout.skipped else ""
+    skipped = f", without {_names(rollout.skipped)}" if rollout.skipped else ""
     how = f"{rollout.task or rollout.version}{skipped}, {outcome(end)}"
     ended = replace(record, rollout=None, **{"task_end" if rollout.task else "rollout_end": end})
     return Decision(DecisionKind.ROLLOUT_ENDED, ended, how)
