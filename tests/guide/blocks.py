@@ -9,6 +9,8 @@ from markdown_it import MarkdownIt
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "peerupgrade" / "guide"
 PAGES = {"README": ROOT / "README.md"} | {path.stem: path for path in sorted(GUIDE.glob("*.md"))}
+# Page -> directory with the programs that it refers to, instead of showing them.
+_EXAMPLES = {"embedding": ROOT / "tests" / "examples" / "frameworks"}
 _FILE = re.compile(r"# ([\w.-]+\.\w+)\n")
 
 
@@ -27,6 +29,8 @@ class Block:
 
 
 def blocks(page):
-    """Return the code blocks of a page, in order."""
+    """Return the code blocks of a page, in order, then the programs that it refers to."""
     tokens = MarkdownIt("commonmark").parse(PAGES[page].read_text())
-    return [Block(token.info, token.content) for token in tokens if token.type == "fence"]
+    shown = [Block(token.info, token.content) for token in tokens if token.type == "fence"]
+    files = sorted(_EXAMPLES[page].glob("*.py")) if page in _EXAMPLES else []
+    return shown + [Block("python", f"# {file.name}\n{file.read_text()}") for file in files]

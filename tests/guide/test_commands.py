@@ -20,13 +20,11 @@ systemctl() { kill %2; wait %2; start n2; }
 for name in n1 n2 n3; do echo 1.0 >$name.version; start $name; done
 until peerupgrade status | grep -q '3: 3 with' && peerupgrade why; do sleep 0.3; done 2>/dev/null
 """
-# Each example starts a rollout or task of its own, with all nodes at the old release; a rollback
-# begins after a completed upgrade. The freeze and the hold that the page sets are over by then.
+# Each example starts a rollout of its own, with all nodes at the old release; a rollback
+# begins after a completed upgrade.
 _NEW_ROLLOUTS = """
 peerupgrade() {
-    case "$*" in "upgrade start"* | rollback* | restart*)
-        command peerupgrade freeze remove 2026-12-20..2027-01-04 >/dev/null 2>&1 || true
-        command peerupgrade release >/dev/null 2>&1 || true
+    case "$*" in "upgrade start"* | rollback*)
         command peerupgrade upgrade abort --rollback --now --wait >/dev/null 2>&1 || true ;;
     esac
     case "$*" in rollback*)
@@ -34,21 +32,6 @@ peerupgrade() {
     esac
     command peerupgrade "$@"
 }
-"""
-_APPLICATION = """
-import asyncio, peerupgrade
-
-async def main():
-    settings = peerupgrade.Settings(name="app-2", installed="2.0", quarantine_s=0)
-    node = peerupgrade.Node(settings)
-    notes = node.collection("notes")
-    notes.format("2.0")
-    async with node:
-        await notes.put("monday", "buy milk")
-        await node.serve()
-        await asyncio.sleep(60)
-
-asyncio.run(main())
 """
 # Three nodes on this machine are the pods. tests/acceptance/test_kubernetes.py has an API server.
 _KUBECTL = """
@@ -74,20 +57,14 @@ with helm_python.Chart.load(chart) as loaded:
 ' "$@"
 }}
 """
-_ONE_PROGRAM = f"python3 -c '{_APPLICATION}' &\nuntil peerupgrade status; do sleep 0.3; done"
 _READERS = 4  # they mostly wait, but nodes need the processor while they start
 # What the reader of a page has already.
 BEFORE = {
     "rollouts": "export PEERUPGRADE_RESTART_COMMAND=true\n" + _THREE_NODES + _NEW_ROLLOUTS,
-    "programs": _THREE_NODES,
     "troubleshooting": _THREE_NODES + "kill -9 %3",
     "store": "redis-server --port 6379 --daemonize yes >redis.log\n"
     "export PEERUPGRADE_STORE=redis://127.0.0.1:6379\n" + _THREE_NODES,
     "kubernetes": _THREE_NODES + _KUBECTL + _HELM,
-    "deploy": 'printf \'name = "n1"\\ninstalled = "1.0"\\n\' >peerupgrade.toml',
-    "testing": "mkdir src",
-    "errors": _THREE_NODES + "echo 2.0 >n1.version; kill -HUP %1",
-    "shared-data": _ONE_PROGRAM,
 }
 # What is true afterwards.
 AFTER = {
@@ -102,11 +79,9 @@ ELSEWHERE = (
     "./scripts/trials",
     "./scripts/servers",
     "pip install .",  # scripts/pythons
-    "/etc/systemd",  # tests/deploy/test_systemd.py
-    "useradd",
-    "install-on-hosts",  # tests/deploy/test_install.py
+    "useradd",  # tests/deploy/test_systemd.py
     "systemctl kill",  # tests/acceptance/test_supervised.py
-    "uvicorn",  # tests/integrations/test_prefork.py
+    "--prepare-only",  # tests/examples/test_nginx_recipe.py
 )
 
 
@@ -122,7 +97,6 @@ def typed(page):
 COMMANDED = [page for page in PAGES if any(not block.file for block in typed(page))]
 MARKS = {
     "guarantees": pytest.mark.trial,
-    "recipes": pytest.mark.skipif(not shutil.which("nginx"), reason="apt install nginx"),
     "store": pytest.mark.skipif(
         not shutil.which("redis-server"), reason="apt install redis-server"
     ),

@@ -1,0 +1,3 @@
+"""`tests/integrations` runs the tests in `frameworks`, in a directory of their own."""
+
+collect_ignore = ["frameworks"]
