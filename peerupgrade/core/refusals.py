@@ -17,8 +17,6 @@ VERSION_RULES = (
     Rule.DOWNGRADE_UNCONFIRMED,
 )
 
-_LEVEL_RULES = (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH)
-
 
 def refusal_error(
     refused: Refused, node_id: str, installed: Version, lowest: Version, scheme: str
@@ -32,14 +30,16 @@ def refusal_error(
         lowest: the lowest version that it supports.
         scheme: its version scheme; see `Scheme.text`.
     """
-    record = refused.view.record
-    if refused.rule == Rule.OTHER_SCHEME and record is not None:
+    rule, record = refused.rule, refused.view.record
+    if rule in VERSION_RULES:
+        message, hint = version_message(rule, record, f"node {node_id!r}", installed, lowest)
+    elif rule == Rule.OTHER_SCHEME and record is not None:
         message, hint = scheme_message(f"node {node_id!r} is not admitted", scheme, record.scheme)
-    elif refused.rule in _LEVEL_RULES and record is not None:
-        message, hint = _level_message(refused.rule, node_id, record.level)
+    elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH) and record is not None:
+        message, hint = _level_message(rule, node_id, record.level)
     else:
-        message, hint = _message(refused, node_id, installed, lowest)
-    return RefusedError(message, rule=refused.rule, hint=hint)
+        message, hint = _message(refused, node_id)
+    return RefusedError(message, rule=rule, hint=hint)
 
 
 def _level_message(rule: str, node_id: str, level: int) -> tuple[str, str]:
@@ -97,63 +97,74 @@ def unverified_error() -> RefusedError:
     )
 
 
-def _message(
-    refused: Refused, node_id: str, installed: Version, lowest: Version
-) -> tuple[str, str]:
-    record, other = refused.view.record, refused.other
-    acting = record.acting if record else None
-    match refused.rule:
-        case rule if rule in VERSION_RULES:
-            return version_message(rule, record, f"node {node_id!r}", installed, lowest)
-        case Rule.NAME_TAKEN:
-            where = f" at {other.address}" if other and other.address else ""
-            number = other.incarnation if other else 0
-            return (
-                f"the name {node_id!r} belongs to another node (incarnation {number}{where})",
-                "choose another name; if that node and its state directory are gone for good:"
-                f" peerupgrade exclude {node_id} --confirm-stopped",
-            )
-        case Rule.EXCLUDED:
-            tombstone = refused.tombstone
-            by = f" by {tombstone.by}: {tombstone.reason}" if tombstone else ""
-            return (
-                f"node {node_id!r} was excluded{by}",
-                "start it again: it is admitted as a new incarnation",
-            )
-        case Rule.OTHER_GENERATION:
-            generation = record.generation if record else "?"
-            return (
-                f"the persisted state of node {node_id!r} belongs to another cluster than the one"
-                f" in the store (generation {generation})",
-                "connect it to its own store; or, if the cluster was created again on purpose,"
-                " delete its state directory",
-            )
-        case Rule.LEFT_BEHIND:
-            return (
-                f"node {node_id!r} has operated at a newer version than {acting}, but the cluster"
-                f" acts at {acting} and has members without a newer one",
-                "install the newer version on all members, or delete this node's state directory",
-            )
-        case Rule.MAY_BE_ALIVE | Rule.LEASE_RUNS:
-            return _exclusion_message(refused.rule, node_id)
-        case Rule.BUDGET_SPENT | Rule.SLOT_TAKEN | Rule.SLOT_IN_USE | Rule.NO_SLOT:
-            return _slot_message(refused.rule, node_id, other)
-        case Rule.NO_HOLD | Rule.NO_PAUSE:
-            kind = refused.rule.removeprefix("no_")
-            return (f"no {kind} is set", "peerupgrade status shows the cluster")
-        case Rule.REPARTITION_UNDER_WAY:
-            return (
-                "the records are being moved to other partitions",
-                "repeat the command afterwards; peerupgrade data show says how far it is",
-            )
-        case Rule.PARTITIONS_IN_USE:
-            return (
-                "as many partitions still have records of an earlier move, which the store has"
-                " forgotten because it lost writes",
-                "give another number: the older records would replace newer ones",
-            )
-        case rule:
-            return (f"the store refused: {rule}", "peerupgrade why shows what blocks it")
+def _message(refused: Refused, node_id: str) -> tuple[str, str]:
+    rule, record, other = refused.rule, refused.view.record, refused.other
+    if rule == Rule.SLOT_IN_USE and other and other.health and not is_healthy(other.health):
+        return (
+            f"{node_id!r} is not up again: its program {health_text(other.health)}",
+            "wait until it is healthy; if it was not taken down, add --unused",
+        )
+    acting, generation = (record.acting, record.generation) if record else (None, "?")
+    where = f" at {other.address}" if other and other.address else ""
+    number = other.incarnation if other else 0
+    by = f" by {refused.tombstone.by}: {refused.tombstone.reason}" if refused.tombstone else ""
+    messages: dict[str, tuple[str, str]] = {
+        Rule.NAME_TAKEN: (
+            f"the name {node_id!r} belongs to another node (incarnation {number}{where})",
+            "choose another name; if that node and its state directory are gone for good:"
+            f" peerupgrade exclude {node_id} --confirm-stopped",
+        ),
+        Rule.EXCLUDED: (
+            f"node {node_id!r} was excluded{by}",
+            "start it again: it is admitted as a new incarnation",
+        ),
+        Rule.OTHER_GENERATION: (
+            f"the persisted state of node {node_id!r} belongs to another cluster than the one"
+            f" in the store (generation {generation})",
+            "connect it to its own store; or, if the cluster was created again on purpose,"
+            " delete its state directory",
+        ),
+        Rule.LEFT_BEHIND: (
+            f"node {node_id!r} has operated at a newer version than {acting}, but the cluster"
+            f" acts at {acting} and has members without a newer one",
+            "install the newer version on all members, or delete this node's state directory",
+        ),
+        Rule.MAY_BE_ALIVE: (
+            f"node {node_id!r} operates through outages and may still be running",
+            "make sure that its process is stopped, then add --confirm-stopped",
+        ),
+        Rule.LEASE_RUNS: (
+            f"node {node_id!r} may still operate: its lease has not ended",
+            "wait until it ends, or stop the node and add --confirm-stopped",
+        ),
+        Rule.BUDGET_SPENT: (
+            f"{node_id!r} must not be taken down: too many other nodes are down or about to be",
+            "wait until they operate again; peerupgrade members lists them",
+        ),
+        Rule.SLOT_TAKEN: (
+            f"another owner has the slot of {node_id!r}",
+            "peerupgrade members shows the owner",
+        ),
+        Rule.SLOT_IN_USE: (
+            f"{node_id!r} has not been down and up again since its slot was taken",
+            f"start {node_id}; if it is up, and was not taken down or only for a moment, add"
+            " --unused; if it has left the cluster for good, add --gone",
+        ),
+        Rule.NO_SLOT: (f"{node_id!r} has no slot", "peerupgrade members lists all slots"),
+        Rule.NO_HOLD: ("no hold is set", "peerupgrade status shows the cluster"),
+        Rule.NO_PAUSE: ("no pause is set", "peerupgrade status shows the cluster"),
+        Rule.REPARTITION_UNDER_WAY: (
+            "the records are being moved to other partitions",
+            "repeat the command afterwards; peerupgrade data show says how far it is",
+        ),
+        Rule.PARTITIONS_IN_USE: (
+            "as many partitions still have records of an earlier move, which the store has"
+            " forgotten because it lost writes",
+            "give another number: the older records would replace newer ones",
+        ),
+    }
+    unknown = (f"the store refused: {rule}", "peerupgrade why shows what blocks it")
+    return messages.get(rule, unknown)
 
 
 def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
@@ -236,48 +247,4 @@ def version_message(
                 f" data may still be in the format of {data}",
                 f"install a version that still supports {data}, or wait until the data is"
                 f" converted to {lowest}",
-            )
-
-
-def _exclusion_message(rule: str, node_id: str) -> tuple[str, str]:
-    match rule:
-        case Rule.MAY_BE_ALIVE:
-            return (
-                f"node {node_id!r} operates through outages and may still be running",
-                "make sure that its process is stopped, then add --confirm-stopped",
-            )
-        case _:
-            return (
-                f"node {node_id!r} may still operate: its lease has not ended",
-                "wait until it ends, or stop the node and add --confirm-stopped",
-            )
-
-
-def _slot_message(rule: str, node_id: str, member: Member | None) -> tuple[str, str]:
-    match rule:
-        case Rule.BUDGET_SPENT:
-            return (
-                f"{node_id!r} must not be taken down: too many other nodes are down or about to be",
-                "wait until they operate again; peerupgrade members lists them",
-            )
-        case Rule.SLOT_TAKEN:
-            return (
-                f"another owner has the slot of {node_id!r}",
-                "peerupgrade members shows the owner",
-            )
-        case Rule.SLOT_IN_USE if member and member.health and not is_healthy(member.health):
-            return (
-                f"{node_id!r} is not up again: its program {health_text(member.health)}",
-                "wait until it is healthy; if it was not taken down, add --unused",
-            )
-        case Rule.SLOT_IN_USE:
-            return (
-                f"{node_id!r} has not been down and up again since its slot was taken",
-                f"start {node_id}; if it is up, and was not taken down or only for a moment, add"
-                " --unused; if it has left the cluster for good, add --gone",
-            )
-        case _:
-            return (
-                f"{node_id!r} has no slot",
-                "peerupgrade members lists all slots",
             )

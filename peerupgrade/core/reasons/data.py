@@ -126,7 +126,7 @@ def too_new(name: str, installed: Version, found: Version) -> Blocker:
 
 def records_left(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
     """A collection has records in an older format."""
-    evidence = f"{collection.collection}: {progress_text(collection)}"
+    evidence = f"{collection.collection}: {_progress_text(collection)}"
     if collection.remaining_s is not None:
         evidence += f", about {collection.remaining_s:.0f} s left"
     remedy = "wait: the nodes that have this collection convert it"
@@ -138,11 +138,11 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
 
 def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
     """A collection seems converted, and the final scan has not confirmed it yet."""
-    evidence = f"{collection.collection}: {progress_text(collection)}, a final scan is running"
+    evidence = f"{collection.collection}: {_progress_text(collection)}, a final scan is running"
     return _converting(record, collection.collection, evidence, "wait: it takes a moment")
 
 
-def progress_text(collection: CollectionProgress) -> str:
+def _progress_text(collection: CollectionProgress) -> str:
     """Describe the progress of one collection, with a bar."""
     done = collection.total - collection.left
     bar, target = _bar(collection.share), collection.target
@@ -169,39 +169,23 @@ def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
 
 def parked(collection: CollectionProgress) -> list[Blocker]:
     """Records that cannot be converted; the first ones each, the rest as a number."""
-    records = sorted(collection.view.parked.items())
+    name, records = collection.collection, sorted(collection.view.parked.items())
     found = [
         Blocker(
             DataCode.PARKED,
-            f"{collection.collection}/{key}",
+            f"{name}/{key}",
             record.at_ms,
-            f"record {key!r} of {collection.collection} cannot be converted from format"
-            f" {record.format}: {record.error}",
-            "write the record again, or: peerupgrade data retry|skip|delete"
-            f" {collection.collection} {key}",
+            f"record {key!r} of {name} cannot be converted from format {record.format}:"
+            f" {record.error}",
+            f"write the record again, or: peerupgrade data retry|skip|delete {name} {key}",
         )
         for key, record in records[:_PARKED_SHOWN_MAX]
     ]
-    rest = records[_PARKED_SHOWN_MAX:]
-    if rest:
-        found.append(
-            Blocker(
-                DataCode.PARKED,
-                collection.collection,
-                records[0][1].at_ms,
-                f"{len(rest)} more records of {collection.collection} cannot be converted",
-                f"fix the codec, then: peerupgrade data retry {collection.collection}",
-            )
-        )
+    if rest := records[_PARKED_SHOWN_MAX:]:
+        evidence = f"{len(rest)} more records of {name} cannot be converted"
+        action = f"fix the codec, then: peerupgrade data retry {name}"
+        found.append(Blocker(DataCode.PARKED, name, records[0][1].at_ms, evidence, action))
     return found
-
-
-def _kind(phase: str) -> tuple[Code, str]:
-    return (
-        (DataCode.BEFORE_STEP, "step")
-        if phase == StepPhase.BEFORE
-        else (DataCode.MIGRATION, "migration")
-    )
 
 
 def step_pending(step: StepProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
@@ -212,7 +196,9 @@ def step_pending(step: StepProgress, record: ClusterRecord, able: Collection[str
         record: the cluster record.
         able: names of the members that can run it.
     """
-    state, (code, kind) = step.state, _kind(step.state.phase)
+    state, code, kind = step.state, DataCode.MIGRATION, "migration"
+    if state.phase == StepPhase.BEFORE:
+        code, kind = DataCode.BEFORE_STEP, "step"
     evidence = f"{kind} {state.name!r} for {state.version}"
     remedy = _runners_text(able, state.version)
     if record.master in able:
@@ -238,18 +224,11 @@ def steps_not_begun(
     phase: StepPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
     """No step of a version has begun; `able`: names of the members that can run them."""
-    code, _ = _kind(phase)
-    steps = f"the migrations of {version}"
+    code, evidence = DataCode.MIGRATION, f"the migrations of {version} have not begun"
     if phase is StepPhase.BEFORE:
-        steps = f"the steps before {version}"
-    return Blocker(
-        code,
-        str(version),
-        record.floor_at_ms,
-        f"{steps} have not begun",
-        _runners_text(able, version),
-        is_passing=bool(able),
-    )
+        code, evidence = DataCode.BEFORE_STEP, f"the steps before {version} have not begun"
+    action = _runners_text(able, version)
+    return Blocker(code, str(version), record.floor_at_ms, evidence, action, is_passing=bool(able))
 
 
 def _runners_text(able: Collection[str], version: Version) -> str:

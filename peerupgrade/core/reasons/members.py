@@ -99,6 +99,12 @@ class MemberCode(Code):
     )
 
 
+def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
+    """Return a reason that ends when the member is started again, or excluded."""
+    evidence = f"{name} {predicate}"
+    return Blocker(code, name, since_ms, evidence, f"start {name} again", may_be_gone=True)
+
+
 def older_version(
     member: Member,
     highest: Version,
@@ -173,62 +179,31 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
 
 def away(member: Member) -> Blocker:
     """The member does not serve at present (R19, R26)."""
-    return Blocker(
-        MemberCode.AWAY,
-        member.id,
-        member.changed_at_ms,
-        f"{member.id} is away: it is a member that does not serve",
-        f"start {member.id} again",
-        may_be_gone=True,
-    )
+    predicate = "is away: it is a member that does not serve"
+    return _missing(MemberCode.AWAY, member.id, member.changed_at_ms, predicate)
 
 
 def not_acknowledged(record: ClusterRecord, member: Member) -> Blocker:
     """The member has not acknowledged the next acting version (R19)."""
-    return Blocker(
-        MemberCode.UNRESPONSIVE,
-        member.id,
-        record.floor_at_ms,
-        f"{member.id} has not acknowledged that {record.floor} is next",
-        f"start {member.id} again",
-        may_be_gone=True,
-    )
+    predicate = f"has not acknowledged that {record.floor} is next"
+    return _missing(MemberCode.UNRESPONSIVE, member.id, record.floor_at_ms, predicate)
 
 
 def not_informed(change: Repartition, member: Member) -> Blocker:
     """The member has not acknowledged that the shared data gets other partitions (R39)."""
-    return Blocker(
-        MemberCode.UNRESPONSIVE,
-        member.id,
-        change.at_ms,
-        f"{member.id} has not acknowledged that the shared data gets {change.to} partitions",
-        f"start {member.id} again",
-        may_be_gone=True,
-    )
+    predicate = f"has not acknowledged that the shared data gets {change.to} partitions"
+    return _missing(MemberCode.UNRESPONSIVE, member.id, change.at_ms, predicate)
 
 
 def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
     """The member has not confirmed the end of a probation (R37)."""
-    return Blocker(
-        MemberCode.NOT_WITHDRAWN,
-        member.id,
-        0,  # nobody has noted when it was taken back
-        f"{member.id} has not confirmed that the provisional behaviour of {record.floor} is over",
-        f"start {member.id} again",
-        may_be_gone=True,
-    )
+    predicate = f"has not confirmed that the provisional behaviour of {record.floor} is over"
+    return _missing(MemberCode.NOT_WITHDRAWN, member.id, 0, predicate)  # the time is not recorded
 
 
 def unreachable(name: str, since_ms: int) -> Blocker:
     """Gossip does not reach the member."""
-    return Blocker(
-        MemberCode.UNRESPONSIVE,
-        name,
-        since_ms,
-        f"{name} is unreachable",
-        f"start {name} again",
-        may_be_gone=True,
-    )
+    return _missing(MemberCode.UNRESPONSIVE, name, since_ms, "is unreachable")
 
 
 def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
@@ -282,14 +257,8 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
 
 def not_attached(member: Member, since_ms: int) -> Blocker:
     """The member has not reported its persisted state to an unverified store (R16)."""
-    return Blocker(
-        MemberCode.NOT_ATTACHED,
-        member.id,
-        since_ms,
-        f"{member.id} has not reported its persisted state since the store changed",
-        f"start {member.id} again",
-        may_be_gone=True,
-    )
+    predicate = "has not reported its persisted state since the store changed"
+    return _missing(MemberCode.NOT_ATTACHED, member.id, since_ms, predicate)
 
 
 def program_unhealthy(member: Member) -> Blocker:

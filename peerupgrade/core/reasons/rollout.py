@@ -177,51 +177,43 @@ def raise_held(record: ClusterRecord) -> Blocker:
     """A rollout holds the acting version."""
     rollout = record.rollout
     assert rollout is not None
+    strategy, version = rollout.strategy, rollout.version
     if rollout.rollback or rollout.downgrade:
+        code, action = RolloutCode.ROLLBACK, how_to_end(rollout)
         how = "is being rolled back" if rollout.rollback else "is in progress"
-        return Blocker(
-            RolloutCode.ROLLBACK,
-            "",
-            rollout.started_at_ms,
-            f"{rollout.title} {how}; the acting version is held until then",
-            how_to_end(rollout),
-        )
-    if rollout.rolling_back:
-        return Blocker(
-            RolloutCode.ROLLBACK,
-            "",
-            rollout.started_at_ms,
+        evidence = f"{rollout.title} {how}; the acting version is held until then"
+    elif rollout.rolling_back:
+        code = RolloutCode.ROLLBACK
+        action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
+        evidence = (
             f"{', '.join(rollout.rolling_back)}: rolled back to the previous version; the acting"
-            " version is held until the rollout ends",
-            f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}",
+            " version is held until the rollout ends"
         )
-    if rollout.pause is not None:
+    elif rollout.pause is not None:
         return paused(rollout.pause)
-    if rollout.strategy.canary:
-        return Blocker(
-            RolloutCode.ROLLOUT_PAUSED,
-            "",
-            rollout.started_at_ms,
-            f"the rollout pauses once {rollout.strategy.canary} nodes, or all, have"
-            f" {rollout.version}; the acting version is held until it is resumed",
-            "wait until it pauses; or: peerupgrade upgrade change --canary 0",
+    elif strategy.canary:
+        code = RolloutCode.ROLLOUT_PAUSED
+        action = "wait until it pauses; or: peerupgrade upgrade change --canary 0"
+        evidence = (
+            f"the rollout pauses once {strategy.canary} nodes, or all, have {version}; the acting"
+            " version is held until it is resumed"
         )
-    if not rollout.strategy.bake_ms:
-        return Blocker(
-            RolloutCode.PROBATION,
-            "",
-            rollout.started_at_ms,
-            f"once all nodes have {rollout.version}, its provisional behaviour is on for"
-            f" {rollout.strategy.probation_ms / 1000:g} s before the acting version rises",
-            "wait; or: peerupgrade upgrade change --probation 0s",
+    elif strategy.bake_ms:
+        code, action = RolloutCode.BAKING, "wait; or: peerupgrade upgrade change --bake 0s"
+        evidence = _bake_text(rollout)
+    else:
+        code, action = RolloutCode.PROBATION, "wait; or: peerupgrade upgrade change --probation 0s"
+        evidence = (
+            f"once all nodes have {version}, its provisional behaviour is on for"
+            f" {strategy.probation_ms / 1000:g} s before the acting version rises"
         )
-    return Blocker(
-        RolloutCode.BAKING,
-        "",
-        rollout.started_at_ms,
+    return Blocker(code, "", rollout.started_at_ms, evidence, action)
+
+
+def _bake_text(rollout: Rollout) -> str:
+    return (
         f"all nodes with {rollout.version} must run for {rollout.strategy.bake_ms / 1000:g} s"
-        " before the acting version rises",
-        "wait; or: peerupgrade upgrade change --bake 0s",
+        " before the acting version rises"
     )
 
 
@@ -388,32 +380,21 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     )
 
 
-def _start_or_skip(member: Member) -> str:
-    return f"start {member.id} again; or: peerupgrade upgrade skip {member.id}"
+def _down(member: Member, evidence: str) -> Blocker:
+    name, since_ms = member.id, member.changed_at_ms
+    action = f"start {name} again; or: peerupgrade upgrade skip {name}"
+    return Blocker(RolloutCode.MEMBER_DOWN, name, since_ms, evidence, action, may_be_gone=True)
 
 
 def member_down(member: Member, state: str) -> Blocker:
     """A member must be up before it is upgraded; `state`: "is down" or "is unreachable"."""
-    return Blocker(
-        RolloutCode.MEMBER_DOWN,
-        member.id,
-        member.changed_at_ms,
-        f"{member.id} has {member.installed} and {state}: it is upgraded once it is up",
-        _start_or_skip(member),
-        may_be_gone=True,
-    )
+    evidence = f"{member.id} has {member.installed} and {state}: it is upgraded once it is up"
+    return _down(member, evidence)
 
 
 def not_back(member: Member) -> Blocker:
     """A member was rolled back, and is down."""
-    return Blocker(
-        RolloutCode.MEMBER_DOWN,
-        member.id,
-        member.changed_at_ms,
-        f"{member.id} has its previous version, {member.installed}, and is down",
-        _start_or_skip(member),
-        may_be_gone=True,
-    )
+    return _down(member, f"{member.id} has its previous version, {member.installed}, and is down")
 
 
 def unhealthy(member: Member, health: Health, *, upgraded: bool, rollout: Rollout) -> Blocker:
@@ -487,13 +468,11 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
 
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     """All nodes must run the new version for the bake time before the raise."""
-    bake_ms = rollout.strategy.bake_ms
     return Blocker(
         RolloutCode.BAKING,
         "",
-        until_ms - bake_ms,
-        f"all nodes with {rollout.version} must run for {bake_ms / 1000:g} s before the acting"
-        " version rises; until then they can be rolled back",
+        until_ms - rollout.strategy.bake_ms,
+        f"{_bake_text(rollout)}; until then they can be rolled back",
         f"wait {(until_ms - now_ms) / 1000:.0f} s; or: peerupgrade upgrade change --bake 0s",
     )
 
