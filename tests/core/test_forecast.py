@@ -21,6 +21,7 @@ from peerupgrade.core.rollout.commands import (
     apply_command,
     new_rollout,
 )
+from peerupgrade.core.rollout.downgrade import StartDowngrade, new_downgrade
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
@@ -159,7 +160,7 @@ how = st.builds(
     order_by=st.sampled_from(["", "", "wave"]),
     not_before=st.sampled_from(["", "", "2026-01-01 UTC"]),
     bake_ms=st.sampled_from([0, 0, 9000]),
-    stages=st.sampled_from(["", "", "", "1", "2:3s", "1:1s,50%,4:9s", "30%:1s,100%"]),
+    stages=st.sampled_from(["", "", "", "1", "2:3s", "1:1s,50%,4:9s", "30%:1s,100%", "5,2"]),
 )
 
 
@@ -204,10 +205,34 @@ def test_order_and_waits_are_those_of_the_rollout(nodes, strategy, skip, master,
 def test_batches_and_times_are_exact_if_all_turns_take_equally_long(
     nodes, strategy, skip, master, rng
 ):
-    view, rollout, began = begin(nodes, strategy, skip, master)
+    view, rollout, _ = begin(nodes, strategy, skip, master)
+    assert_exact(view, rollout, rng)
+
+
+@given(clusters, how, how, masters, st.randoms(use_true_random=False))
+def test_a_rollback_is_forecast_exactly(nodes, forward, strategy, master, rng):
+    _, _, began = begin([one | {"installed": "1.0"} for one in nodes], forward, (), master)
+    world = World(began, {name: rng.randrange(1, 3000) for name in began.members}, rng)
+    world.run()
+    view = snapshot_of(world.state, world.now_ms, "server")
+    rollout = new_rollout(view, view.record, StartRollout(V("1.0"), "ann", strategy=strategy))
+    assert rollout.rollback
+    assert_exact(view, rollout, rng)
+
+
+@given(clusters, how, masters, st.randoms(use_true_random=False))
+def test_a_downgrade_is_forecast_exactly(nodes, strategy, master, rng):
+    view, _, _ = begin(nodes, strategy, (), master)
+    asked = StartDowngrade(V("1.0"), "ann", strategy=replace(strategy, bake_ms=0))
+    assert_exact(view, new_downgrade(view, view.record, asked), rng)
+
+
+def assert_exact(view, rollout, rng):
     turn_ms = rng.randrange(1, 3000)
     seen = forecast_rollout(view, rollout, turn_ms)
-    world = World(began, dict.fromkeys(view.members, turn_ms), rng, patient=False)
+    written = replace(view.record, rollout=rollout, revision=view.record.revision + 1)
+    takes_ms = dict.fromkeys(view.members, turn_ms)
+    world = World(replace(view, record=written), takes_ms, rng, patient=False, now_ms=view.now_ms)
     world.run()
     batches = {}
     for name, _, at_ms in world.taken:

@@ -1,5 +1,7 @@
 """Plans of upgrades, and whether a version may be deployed."""
 
+import sys
+
 import pytest
 
 from peerupgrade.core.admission import Admission, decide_admission
@@ -552,3 +554,45 @@ def test_low_capacity_is_a_warning():
         "only 1 of 4 nodes would serve while a, b, c are down",
     )
     assert warned(members[0]) == ("no node would serve while a is down",)
+
+
+def work_of_plan(size, strategy):
+    """Count the lines that a plan runs, and its comparisons of names; each node is a zone."""
+    count = 0
+
+    class Name(str):
+        __slots__ = ()
+        __hash__ = str.__hash__
+
+        def __eq__(self, other):
+            return str.__eq__(self, other)  # a line that counts
+
+    def trace(*_):
+        nonlocal count
+        count += 1
+        return trace
+
+    names = [Name(f"n{number}") for number in range(size)]
+    view = snapshot(record(master="n1"), *(member(name, zone=str(name)) for name in names))
+    skip, unreachable = tuple(names[::4]), names[2::4]
+    request = PlanRequest(V("2.0"), strategy=strategy, skip=skip, unreachable=unreachable)
+    earlier = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        make_plan(view, request)
+    finally:
+        sys.settrace(earlier)
+    return count
+
+
+@pytest.mark.parametrize(
+    "strategy",
+    [
+        Strategy(),
+        Strategy(budget_percent=100),
+        Strategy(budget=3, one_zone=True),
+        Strategy(canary=2, stages="1,10%:1h,50%", soak_ms=1000, bake_ms=1000),
+    ],
+)
+def test_the_work_for_a_plan_is_linear_in_members(strategy):
+    assert work_of_plan(800, strategy) < 4.5 * work_of_plan(200, strategy)

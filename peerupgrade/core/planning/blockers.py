@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from peerupgrade.core.admission import WAITING_RULES, decide_admission
-from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
@@ -21,9 +19,10 @@ from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.reasons.codes import Blocker, Code
 from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
+from peerupgrade.core.reasons.members import MemberCode, unreachable
 from peerupgrade.core.reasons.rollout import RolloutCode
 from peerupgrade.core.refusals import version_message
+from peerupgrade.core.rollout.changes import with_rollout
 
 # Members with one of these blockers are not upgraded.
 _NO_TURN = (RolloutCode.MEMBER_DOWN, RolloutCode.UNHEALTHY_BEFORE)
@@ -94,21 +93,20 @@ def nothing_to_do(version: Version, lacking: Collection[PlannedNode]) -> Blocker
     return Blocker(RolloutCode.NOTHING_TO_DO, "", 0, evidence, remedy)
 
 
-def rehearsal_blocker(rehearsal: Rehearsal, version: Version) -> Blocker:
-    """Return the blocker for records that failed in a rehearsal."""
-    some = (
-        f": {rehearsal.failures[0].key}: {rehearsal.failures[0].error}"
-        if rehearsal.failures
-        else ""
-    )
-    return Blocker(
-        DataCode.PARKED,
-        rehearsal.collection,
-        0,
-        f"{rehearsal.failed} of {rehearsal.sampled} sampled records of {rehearsal.collection}"
-        f" cannot be converted to format {rehearsal.target} and back{some}",
-        f"fix the codec; peerupgrade upgrade rehearse {version} lists the failures",
-    )
+def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iterator[Blocker]:
+    """Yield what the node that plans sees itself: commands, gossip and rehearsals that fail."""
+    yield from request.failing
+    yield from (unreachable(node.member.id, 0) for node in nodes if not node.is_reachable)
+    for rehearsal in (one for one in request.rehearsals if one.failed):
+        first = "".join(f": {one.key}: {one.error}" for one in rehearsal.failures[:1])
+        yield Blocker(
+            DataCode.PARKED,
+            rehearsal.collection,
+            0,
+            f"{rehearsal.failed} of {rehearsal.sampled} sampled records of {rehearsal.collection}"
+            f" cannot be converted to format {rehearsal.target} and back{first}",
+            f"fix the codec; peerupgrade upgrade rehearse {request.version} lists the failures",
+        )
 
 
 def command_fails(node: str, problem: str, remedy: str) -> Blocker:
@@ -135,7 +133,8 @@ def plan_blockers(
         found.setdefault((blocker.code, blocker.subject), blocker)
     if rollout is None:
         return tuple(found.values())
-    rollout_blockers = _rollout_blockers(snapshot, request, rollout)
+    begun = with_rollout(snapshot, rollout)
+    rollout_blockers = find_blockers(begun, snapshot.now_ms, set(request.unreachable))
     named = {blocker.subject for blocker in found.values()}
     more = [
         blocker
@@ -149,13 +148,6 @@ def plan_blockers(
         if blocker.code is RolloutCode.BUDGET_SPENT and not (found or more)
     ]
     return (*found.values(), *more, *spent)
-
-
-def _rollout_blockers(snapshot: Snapshot, request: PlanRequest, rollout: Rollout) -> list[Blocker]:
-    """Return what `why` would show if this rollout had begun."""
-    assert snapshot.record is not None
-    under_way = replace(snapshot, record=replace(snapshot.record, rollout=rollout))
-    return find_blockers(under_way, snapshot.now_ms, request.unreachable)
 
 
 def _is_resolved_by_plan(snapshot: Snapshot, version: Version, blocker: Blocker) -> bool:

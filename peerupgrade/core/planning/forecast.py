@@ -1,8 +1,9 @@
 """Forecast of a rollout in which every step succeeds.
 
-Theory of operation: the order of the members and the waits are those of `core/rollout`, but a whole
-batch is determined at once. Replaying every decision of the master would take hours for a large
-cluster. The tests compare forecasts with such a replay, for random clusters and strategies.
+Theory of operation: the rules of `core/rollout` decide the order, the budget, the canaries, the
+stages and the times. Each of them reads all members, so replaying every decision of the master
+would take quadratic time. The forecast asks them only where the rollout stops for a review, and
+cuts the members in between into batches. The tests compare that with a replay of every decision.
 
 All node upgrades are assumed to take equally long, so those of a batch begin and end together. In
 reality they differ. The order remains the same, and `After` tells how far two batches can overlap.
@@ -10,6 +11,7 @@ reality they differ. The order remains the same, and `After` tells how far two b
 
 from __future__ import annotations
 
+import dataclasses
 from collections import deque
 from collections.abc import Sequence
 from enum import StrEnum
@@ -20,10 +22,12 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import Rollout, TurnState
+from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.stages import parse_stages
-from peerupgrade.core.rollout.members import is_last, pending_members
+from peerupgrade.core.rollout import budget, stages
+from peerupgrade.core.rollout.changes import with_rollout
+from peerupgrade.core.rollout.members import pending_members
+from peerupgrade.core.rollout.order import _is_alone
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
@@ -65,42 +69,41 @@ def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Fore
         rollout: in its initial state.
         turn_ms: assumed duration of a node upgrade.
     """
-    view = _ideal_snapshot(snapshot, rollout)
-    assert view.record is not None
-    queue = _Queue(pending_members(view), view.record)
-    strategy, now_ms = rollout.strategy, snapshot.now_ms
-    budget = strategy.budget_for(len(view.members))
-    canary = 0 if rollout.rollback else strategy.canary
-    stages = _Stages("" if rollout.rollback else strategy.stages, len(view.members))
+    view = with_rollout(_all_up(snapshot), rollout)
+    record = view.record
+    assert record is not None
+    queue, size = _Queue(pending_members(view), record), budget.rollout_budget(view)
+    soak_ms = 0 if rollout.rollback else rollout.strategy.soak_ms
     batches: list[Batch] = []
-    after, upgraded = After.PLACE, 0
+    after, now_ms, wait_ms = After.PLACE, snapshot.now_ms, 0
     while queue:
-        if batches and not rollout.rollback:
-            now_ms += strategy.soak_ms
-        now_ms = may_begin_at_ms(view.record, rollout, now_ms)
-        ends_at = min(canary or len(view.members), stages.ends_at)
-        members = queue.take(min(budget, ends_at - upgraded))
-        batches.append(Batch(members, after, now_ms))
-        now_ms += turn_ms
-        upgraded += len(members)
-        after = After.PLACE if queue.is_next_independent else After.ALL
-        if upgraded == stages.ends_at and queue:
-            wait_ms = stages.end(upgraded)
-            after = After.RESUME if wait_ms is None else After.ALL
-            now_ms += max(0, (wait_ms or 0) - strategy.soak_ms)
-        if canary and upgraded == canary:
-            after, canary = After.RESUME, 0
+        allowed, taken = len(view.members), list[str]()
+        if not rollout.rollback:
+            allowed = min(budget.canaries_left(view, rollout), stages.upgrades_left(view, rollout))
+        while queue and len(taken) < allowed:
+            now_ms = may_begin_at_ms(record, rollout, now_ms + wait_ms)
+            batches.append(Batch(queue.take(min(size, allowed - len(taken))), after, now_ms))
+            taken += batches[-1].members
+            now_ms, wait_ms = now_ms + turn_ms, soak_ms
+            after = After.PLACE if queue.is_next_independent else After.ALL
+        if queue:
+            view = _upgraded(view, rollout, taken)
+            if stage := stages.completed_stage(view, rollout):
+                rollout = stages.begin_next_stage(view, rollout)
+                after = After.RESUME if stage.wait_ms is None else After.ALL
+                wait_ms = max(wait_ms, stage.wait_ms or 0)
+            if not budget.canaries_left(view, rollout):
+                strategy = dataclasses.replace(rollout.strategy, canary=0)
+                rollout, after = replace(rollout, strategy=strategy), After.RESUME
     ended = replace(rollout, turn_ended_at_ms=now_ms) if batches else rollout
-    view = replace(view, record=replace(view.record, rollout=ended))
-    ends_at_ms = max(now_ms, bakes_until_ms(view))
+    ends_at_ms = max(now_ms, bakes_until_ms(with_rollout(snapshot, ended)))
     if not rollout.rollback and not rollout.skipped:
-        ends_at_ms += strategy.probation_ms
+        ends_at_ms += rollout.strategy.probation_ms
     return Forecast(tuple(batches), ends_at_ms)
 
 
-def _ideal_snapshot(snapshot: Snapshot, rollout: Rollout) -> Snapshot:
-    """Return a copy with the rollout, in which every member is up and its upgrade has ended."""
-    assert snapshot.record is not None
+def _all_up(snapshot: Snapshot) -> Snapshot:
+    """Return a copy in which every member serves, and its last upgrade has ended."""
     members = {
         name: replace(
             member,
@@ -110,27 +113,16 @@ def _ideal_snapshot(snapshot: Snapshot, rollout: Rollout) -> Snapshot:
         )
         for name, member in snapshot.members.items()
     }
-    return replace(snapshot, record=replace(snapshot.record, rollout=rollout), members=members)
+    return replace(snapshot, members=members)
 
 
-class _Stages:
-    """The stages of a rollout; `ends_at`: how many members are upgraded at the end of this one."""
-
-    def __init__(self, text: str, members: int) -> None:
-        stages = [(one.size_for(members), one.wait_ms) for one in parse_stages(text)]
-        self._left = deque((size, wait_ms) for size, wait_ms in stages if size < members)
-        self._members = members
-
-    @property
-    def ends_at(self) -> int:
-        return self._left[0][0] if self._left else self._members
-
-    def end(self, upgraded: int) -> int | None:
-        """Begin the next stage; return how long the members must run, None: until a resume."""
-        wait_ms = self._left[0][1]
-        while self._left and self.ends_at <= upgraded:
-            self._left.popleft()
-        return wait_ms
+def _upgraded(snapshot: Snapshot, rollout: Rollout, names: Sequence[str]) -> Snapshot:
+    """Return a copy in which the rollout has upgraded these members."""
+    members, turn, version = dict(snapshot.members), f"{rollout.id}.1", rollout.version
+    for name in names:
+        progress = TurnProgress(turn, version, members[name].installed, state=TurnState.ENDED)
+        members[name] = replace(members[name], installed=version, turn_progress=progress)
+    return replace(snapshot, members=members)
 
 
 class _Queue:
@@ -138,10 +130,10 @@ class _Queue:
 
     def __init__(self, members: Sequence[Member], record: ClusterRecord) -> None:
         assert record.rollout is not None
-        self._master, self._one_zone = record.master, record.rollout.strategy.one_zone
+        self._record, one_zone = record, record.rollout.strategy.one_zone
         zones: dict[str, deque[tuple[int, Member]]] = {}
         for place, member in enumerate(members):
-            zones.setdefault(member.zone if self._one_zone else "", deque()).append((place, member))
+            zones.setdefault(member.zone if one_zone else "", deque()).append((place, member))
         self._zones = [(waiting[0][0], waiting) for waiting in zones.values()]
         heapify(self._zones)  # by the place of their first member
         self.is_next_independent = False  # whether the next member need not wait for the last batch
@@ -152,14 +144,10 @@ class _Queue:
     def take(self, count: int) -> tuple[str, ...]:
         """Remove the members of the next batch."""
         _, waiting = heappop(self._zones)
-        batch = [waiting.popleft()[1].id]
-        while waiting and len(batch) < count and not self._must_be_alone(waiting[0][1]):
+        batch = list[str]()
+        while not batch or (self.is_next_independent and len(batch) < count):
             batch.append(waiting.popleft()[1].id)
-        self.is_next_independent = bool(waiting) and not self._must_be_alone(waiting[0][1])
+            self.is_next_independent = bool(waiting) and not _is_alone(self._record, waiting[0][1])
         if waiting:
             heappush(self._zones, (waiting[0][0], waiting))
         return tuple(batch)
-
-    def _must_be_alone(self, member: Member) -> bool:
-        """True for members that are taken down only after all others are back."""
-        return member.id == self._master or is_last(member)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+
 from msgspec import Struct
 
 from peerupgrade.core.data.progress import CollectionProgress, conversion_progress_to, step_versions
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, members_by_name
 from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.request import PlanRequest
@@ -50,25 +51,15 @@ def planned_steps(snapshot: Snapshot, version: Version) -> tuple[PlannedSteps, .
         Job(StepPhase.BEFORE, max(record.acting, record.prepared), version),
         Job(StepPhase.MIGRATION, record.data, version),
     )
-    return tuple(
-        PlannedSteps(job.phase, of, _members_with_steps(snapshot, job.phase, of))
-        for job in jobs
-        for of in sorted(_announced_versions(snapshot, job.phase))
-        if job.covers(job.phase, of)
-    )
-
-
-def _announced_versions(snapshot: Snapshot, phase: StepPhase) -> frozenset[Version]:
-    return frozenset(
-        of for member in snapshot.members.values() for of in step_versions(member, phase)
-    )
-
-
-def _members_with_steps(snapshot: Snapshot, phase: StepPhase, version: Version) -> tuple[str, ...]:
-    members = snapshot.members
-    return tuple(
-        name for name in sort_naturally(members) if version in step_versions(members[name], phase)
-    )
+    found = []
+    for job in jobs:
+        names = defaultdict[Version, list[str]](list)
+        for member in members_by_name(snapshot):
+            for of in step_versions(member, job.phase):
+                names[of].append(member.id)
+        due = sorted(of for of in names if job.covers(job.phase, of))
+        found += [PlannedSteps(job.phase, of, tuple(names[of])) for of in due]
+    return tuple(found)
 
 
 def planned_conversions(snapshot: Snapshot, request: PlanRequest) -> tuple[PlannedConversion, ...]:

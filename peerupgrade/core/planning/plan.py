@@ -10,48 +10,23 @@ The upgrade steps and formats of a new version are unknown until one member has 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.planning.blockers import (
-    IntermediateVersion,
-    intermediate_version,
-    nothing_to_do,
-    plan_blockers,
-    refusal_blockers,
-    rehearsal_blocker,
-)
-from peerupgrade.core.planning.forecast import Batch
-from peerupgrade.core.planning.migrations import (
-    PlannedConversion,
-    PlannedSteps,
-    planned_conversions,
-    planned_steps,
-)
-from peerupgrade.core.planning.nodes import (
-    PlannedNode,
-    Zone,
-    capacity_warnings_for,
-    needs_upgrade,
-    planned_nodes,
-    zone_summaries,
-)
+from peerupgrade.core.planning import blockers, migrations
+from peerupgrade.core.planning import nodes as capacity
+from peerupgrade.core.planning.blockers import IntermediateVersion
+from peerupgrade.core.planning.forecast import Batch, forecast_rollout
+from peerupgrade.core.planning.migrations import PlannedConversion, PlannedSteps
+from peerupgrade.core.planning.nodes import PlannedNode, Zone
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
-from peerupgrade.core.planning.schedule import (
-    NO_SCHEDULE,
-    make_schedule,
-    planned_rollout,
-    rollout_order,
-)
 from peerupgrade.core.raising.blockers import hold_ended
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.members import unreachable
+from peerupgrade.core.rollout.commands import StartRollout, new_rollout
 
 ANY_VERSION = Version("0", "0")  # for an unknown lowest supported version
 
@@ -116,67 +91,61 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     Raises:
         KeyError: a name in `skip` is unknown.
     """
-    record = snapshot.record
-    lowest = request.lowest or _announced_lowest(snapshot, request.version)
-    turns = planned_nodes(snapshot, request)
-    rollout = planned_rollout(snapshot, request)
+    record, version, strategy = snapshot.record, request.version, request.strategy
+    announced = (one.lowest for one in snapshot.members.values() if one.installed == version)
+    lowest = request.lowest or max(announced, default=None)
+    rollout = None
+    if record is not None and record.acting is not None:
+        start = StartRollout(version, "", strategy=strategy, skip=request.skip)
+        rollout = new_rollout(snapshot, record, start)
     is_rollback = rollout is not None and rollout.rollback
+    nodes, skip = capacity.planned_nodes(snapshot, request), set(request.skip)
     lacking, done = list[PlannedNode](), list[PlannedNode]()
-    for node in turns:
-        lacks = needs_upgrade(node.member, request.version, is_rollback=is_rollback)
+    for node in nodes:
+        installed = node.member.installed
+        lacks = installed > version if is_rollback else not installed.satisfies(version)
         (lacking if lacks else done).append(node)
-    order = tuple(node for node in lacking if node.member.id not in request.skip)
-    schedule = make_schedule(snapshot, rollout) if rollout is not None and order else NO_SCHEDULE
-    intermediate = (
-        intermediate_version(record, request.version, lowest or ANY_VERSION) if order else None
-    )
-    held = record is not None and not hold_ended(record, snapshot.now_ms)
-    refusals = refusal_blockers(
-        record, request.version, lowest or ANY_VERSION, intermediate, waits=bool(order)
-    )
-    own = [*refusals, *_visible_failures(request, turns)]
-    if turns and not (order or own):
-        own = [nothing_to_do(request.version, lacking)]
+    order = [node for node in lacking if node.member.id not in skip]
+
+    batches: tuple[Batch, ...] = ()
+    opens_at_ms = turn_ms = lasts_s = None
+    if record is not None and rollout is not None and order:
+        last = record.rollout_end
+        turn_ms = last.turns_duration_ms / last.turns_done if last and last.turns_done else None
+        forecast = forecast_rollout(snapshot, rollout, round(turn_ms or 0))
+        batches, opens_at_ms = forecast.batches, forecast.batches[0].begins_at_ms
+        lasts_s = (forecast.ends_at_ms - opens_at_ms) / 1000
+    groups, budget = capacity.overlapping(nodes, batches), strategy.budget_for(len(nodes))
+
+    supported = lowest or ANY_VERSION
+    intermediate = blockers.intermediate_version(record, version, supported) if order else None
+    own = blockers.refusal_blockers(record, version, supported, intermediate, waits=bool(order))
+    own += blockers.visible_failures(request, nodes)
+    if nodes and not (order or own):
+        own = [blockers.nothing_to_do(version, lacking)]
+    upgraded = () if is_rollback else [node.member for node in order]
     return Plan(
-        version=request.version,
+        version=version,
         lowest=lowest,
         acting=record.acting if record is not None else None,
         data=record.data if record is not None else None,
         intermediate=intermediate,
-        strategy=request.strategy,
-        order=rollout_order(order, schedule.batches),
-        batches=schedule.batches,
-        opens_at_ms=schedule.opens_at_ms,
-        turn_s=schedule.turn_s,
-        lasts_s=schedule.lasts_s,
+        strategy=strategy,
+        order=tuple([node for group in groups for node in group] or order),
+        batches=batches,
+        opens_at_ms=opens_at_ms,
+        turn_s=turn_ms / 1000 if turn_ms is not None else None,
+        lasts_s=lasts_s,
         done=tuple(done),
-        skipped=tuple(node.member.id for node in lacking if node.member.id in request.skip),
-        zones=zone_summaries(record, turns, schedule.batches, request.strategy),
-        hold=record.hold if record is not None and held else None,
-        steps=planned_steps(snapshot, request.version),
-        conversions=planned_conversions(snapshot, request),
+        skipped=tuple(node.member.id for node in lacking if node.member.id in skip),
+        zones=capacity.zone_summaries(nodes, groups, budget),
+        hold=record.hold if record and not hold_ended(record, snapshot.now_ms) else None,
+        steps=migrations.planned_steps(snapshot, version),
+        conversions=migrations.planned_conversions(snapshot, request),
         current_blockers=tuple(request.current_blockers),
-        blockers=plan_blockers(snapshot, request, own, rollout),
+        blockers=blockers.plan_blockers(snapshot, request, own, rollout),
         warnings=(
-            *capacity_warnings_for(record, turns, schedule.batches, request.strategy),
-            *monitoring_warnings(
-                () if is_rollback else (node.member for node in order),
-                request.strategy,
-                request.version,
-            ),
+            *capacity.capacity_warnings(nodes, groups, budget),
+            *monitoring_warnings(upgraded, strategy, version),
         ),
     )
-
-
-def _visible_failures(request: PlanRequest, turns: Sequence[PlannedNode]) -> Iterator[Blocker]:
-    """Yield what the node that plans sees itself."""
-    yield from request.failing
-    yield from (unreachable(turn.member.id, 0) for turn in turns if not turn.is_reachable)
-    for rehearsal in request.rehearsals:
-        if rehearsal.failed:
-            yield rehearsal_blocker(rehearsal, request.version)
-
-
-def _announced_lowest(snapshot: Snapshot, version: Version) -> Version | None:
-    have_it = (member.lowest for member in snapshot.members.values() if member.installed == version)
-    return max(have_it, default=None)
