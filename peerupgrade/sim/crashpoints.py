@@ -48,19 +48,14 @@ _LOCAL = {
 }
 
 
-def _called(kind: type) -> str:
-    return kind.__name__.lower()
-
-
-def _lock_deed(kind: type) -> str:
-    return f"lock {_called(kind).removesuffix('lock')}"
-
-
+_LOCKS = {
+    kind: f"lock {kind.__name__.lower().removesuffix('lock')}" for kind in get_args(LockRequest)
+}
 DEEDS = (
     *_LOCAL.values(),
-    *map(_called, _WRITES),
-    *(f"commit {step}" for step in DecisionKind),
-    *(_lock_deed(kind) for kind in get_args(LockRequest)),
+    *(kind.__name__.lower() for kind in _WRITES),
+    *(f"commit {kind}" for kind in DecisionKind),
+    *_LOCKS.values(),
 )
 CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "after"))
 
@@ -80,9 +75,9 @@ def stored_deed(request: Request) -> str:
     """Return the name of what a request to the store changes."""
     if isinstance(request, Commit):
         return f"commit {request.kind}"
-    return _called(type(request)) if isinstance(request, _WRITES) else ""
+    return type(request).__name__.lower() if isinstance(request, _WRITES) else ""
 
 
 def lock_deed(request: LockRequest) -> str:
     """Return the name of what a request to a lock server changes."""
-    return _lock_deed(type(request))
+    return _LOCKS[type(request)]

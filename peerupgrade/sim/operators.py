@@ -8,7 +8,7 @@ from peerupgrade.core.calendar.windows import ALWAYS
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.replies import Refused, SnapshotRead
+from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import (
     Exclude,
     ReadSnapshot,
@@ -123,14 +123,11 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     complete = record is not None and record.data == record.acting
     may_upgrade = is_too_old or (complete and not returning)
     if machine.version < newest and may_upgrade and (node is None or at_acting):
-        world.kill(machine)
-        machine.version += 1
-        world.start(machine)
+        world.restart(machine, machine.version + 1)
     elif node is None:
         world.start(machine)
     elif node.membership.config.installed != installed:
-        world.kill(machine)  # run what was installed meanwhile
-        world.start(machine)
+        world.restart(machine)  # run what was installed meanwhile
 
 
 def _return_slots(world: World) -> None:
@@ -173,8 +170,7 @@ def _restart(world: World, name: str) -> None:
     machine = world.machines.get(name)
     if machine is not None and machine.node is not None:
         machine.spoiled = None
-        world.kill(machine)
-        world.start(machine)
+        world.restart(machine)
 
 
 def _install_by_hand(world: World, name: str) -> None:
@@ -186,11 +182,8 @@ def _install_by_hand(world: World, name: str) -> None:
     wanted = installs_version(turn, world.store.state.members.get(name))
     if turn.task and record is not None and record.acting is not None:
         wanted = max(record.acting, world.versions[machine.version])
-    if wanted is None:
-        return
-    world.kill(machine)
-    machine.version = world.versions.index(wanted)
-    world.start(machine)
+    if wanted is not None:
+        world.restart(machine, world.versions.index(wanted))
 
 
 def _is_upgrading(world: World, machine: Machine) -> bool:
@@ -208,18 +201,14 @@ def _install_older(world: World, name: str) -> None:
     if machine is None or machine.version == 0 or record is None:
         return
     if record.acting is None or world.versions[machine.version - 1] >= record.acting:
-        world.kill(machine)
-        machine.version -= 1
-        world.start(machine)
+        world.restart(machine, machine.version - 1)
 
 
 def _install_newer(world: World, name: str) -> None:
     """Install the next release: there is shared data that this one does not know."""
     machine = world.machines.get(name)
     if machine is not None and machine.version + 1 < len(world.versions):
-        world.kill(machine)
-        machine.version += 1
-        world.start(machine)
+        world.restart(machine, machine.version + 1)
 
 
 def _exclude_old_self(world: World, name: str) -> None:
@@ -241,24 +230,17 @@ def _exclude_old_self(world: World, name: str) -> None:
 def _follow_refusal(world: World, machine: Machine) -> None:
     """Restart a refused node as the refusal says."""
     refusal = machine.node.membership.refusal if machine.node is not None else None
+    rule, other = (refusal.rule, refusal.other) if refusal is not None else ("", None)
     world.kill(machine)
-    if refusal is not None and refusal.rule == Rule.NAME_TAKEN:
-        _exclude_after_loss(world, machine, refusal)
-    if refusal is not None and refusal.rule == Rule.LEVEL_TOO_LOW:
-        machine.level += 1
-    if refusal is not None and refusal.rule == Rule.LEVEL_TOO_HIGH:
-        machine.level -= 1
-    if refusal is not None and refusal.rule.startswith("lowest_above") and machine.version > 0:
-        machine.version -= 1
-    if refusal is not None and refusal.rule.startswith("installed_below"):
+    if rule == Rule.NAME_TAKEN and other is not None and not world.is_running(machine.name):
+        request = Exclude(machine.name, "operator", "disk lost", True, other.incarnation)
+        world.execute(request, "operator")
+    elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH):
+        machine.level += 1 if rule == Rule.LEVEL_TOO_LOW else -1
+    elif rule.startswith("lowest_above"):
+        machine.version = max(machine.version - 1, 0)
+    elif rule.startswith("installed_below"):
         machine.version = min(machine.version + 1, len(world.versions) - 1)
-    if refusal is not None and refusal.rule in (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND):
+    elif rule in (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND):
         machine.disk, machine.disk_lost = PersistedState(), True
     world.start(machine)
-
-
-def _exclude_after_loss(world: World, machine: Machine, refusal: Refused) -> None:
-    if refusal.other is not None and not world.is_running(machine.name):
-        incarnation = refusal.other.incarnation
-        request = Exclude(machine.name, "operator", "disk lost", True, incarnation)
-        world.execute(request, "operator")

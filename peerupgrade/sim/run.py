@@ -11,6 +11,7 @@ from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
 from peerupgrade.sim.operators import current_blockers, help_out
 from peerupgrade.sim.plan import START, Director, Happening, child, draw_config, draw_plan
+from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.sim.world import World
 
 HEAL_S = 60.0
@@ -90,6 +91,18 @@ def run_seed(
     return outcome
 
 
+def shrink_seed(seed: int, nodes: int) -> SeedResult:
+    """Return the smallest run of a failing seed that breaks the same invariant, with its story."""
+    failed = run_seed(seed, nodes)
+
+    def fails(numbers: list[int]) -> bool:
+        problem = run_seed(seed, nodes, keep=frozenset(numbers)).problem
+        return problem.partition(":")[0] == failed.problem.partition(":")[0]
+
+    keep = shortest_failure(sorted(happening.number for happening in failed.happened), fails)
+    return run_seed(seed, nodes, tracing=True, keep=frozenset(keep))
+
+
 def _converge(world: World) -> str:
     """Upgrade every node to the newest version, and return why that does not complete.
 
@@ -153,8 +166,7 @@ def _end_faults(world: World) -> None:
         link.requests_cut = link.answers_cut = link.locks_cut = False
         link.bus_cut = link.bus_reorders = link.mute = link.deaf = False
         link.delay_s, link.abandoned = 0.0, None
-        if machine.node is not None:
-            world.network.resubscribe(machine)
+        world.network.resubscribe(machine)
 
 
 def _has_converged(world: World) -> bool:

@@ -1,45 +1,29 @@
-"""Reduces a failing seed to the few events that are enough to make it fail."""
+"""Reduces a failure to the few events that are enough to cause it."""
 
 from __future__ import annotations
 
-from peerupgrade.sim.run import SeedResult, run_seed
+from collections.abc import Callable
+from math import inf
+from typing import TypeVar
+
+_Event = TypeVar("_Event")
 
 
-def shrink(seed: int, nodes: int) -> SeedResult:
-    """Leave out planned events while the seed still breaks the same invariant.
-
-    Args:
-        seed: a seed that fails.
-        nodes: the number of nodes with which it fails.
-
-    Returns:
-        The result of the smallest run, with its story.
-    """
-    outcome = run_seed(seed, nodes)
-    broken = _broken_invariant(outcome)
-    keep = frozenset(happening.number for happening in outcome.happened)
-    size = max(1, len(keep) // 2)
-    while True:
-        smaller = _without_one_part(seed, nodes, keep, size, broken)
-        if smaller is not None:
-            keep = smaller
-        elif size == 1:
-            return run_seed(seed, nodes, tracing=True, keep=keep)
-        else:
-            size = max(1, size // 2)
-
-
-def _without_one_part(
-    seed: int, nodes: int, keep: frozenset[int], size: int, broken: str
-) -> frozenset[int] | None:
-    numbers = sorted(keep)
-    for start in range(0, len(numbers), size):
-        fewer = keep - frozenset(numbers[start : start + size])
-        if fewer != keep and _broken_invariant(run_seed(seed, nodes, keep=fewer)) == broken:
-            return fewer
-    return None
-
-
-def _broken_invariant(outcome: SeedResult) -> str:
-    """Return the name of the broken invariant."""
-    return outcome.problem.partition(":")[0]
+def shortest_failure(
+    events: list[_Event], fails: Callable[[list[_Event]], bool], replays: float = inf
+) -> list[_Event]:
+    """Leave out events as long as the rest fails; `fails` is called at most `replays` times."""
+    size = max(1, len(events) // 2)
+    while replays:
+        at, before = 0, len(events)
+        while at < len(events) and replays:
+            fewer = events[:at] + events[at + size :]
+            replays -= 1
+            if fails(fewer):
+                events = fewer
+            else:
+                at += size
+        if size == 1 and len(events) == before:
+            break
+        size = max(1, size // 2)
+    return events

@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
 
 from peerupgrade.core.data.servers import Question, execute_dialogue
 from peerupgrade.core.gossip.machine import GossipConfig
@@ -56,20 +55,16 @@ from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
 from peerupgrade.sim.machines.application import COLLECTION, SimApplication, formats
-from peerupgrade.sim.machines.machine import GuardedOperations
+from peerupgrade.sim.machines.kernel import Kernel
+from peerupgrade.sim.machines.machine import GuardedOperations, Machine
 from peerupgrade.sim.machines.network import Network
 from peerupgrade.sim.machines.observed import EffectEmitted, Started, StoreServed
 from peerupgrade.sim.machines.programs import ProgramRunner
 from peerupgrade.sim.machines.steps import StepRunner, registered
 from peerupgrade.sim.machines.turns import TurnRunner
+from peerupgrade.sim.orchestrator import Orchestrator
 from peerupgrade.sim.servers import SimStore
 from peerupgrade.sim.story import of_effect, outcome
-
-if TYPE_CHECKING:
-    from peerupgrade.sim.orchestrator import Orchestrator
-
-from peerupgrade.sim.machines.kernel import Kernel
-from peerupgrade.sim.machines.machine import Machine
 
 _PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
 _INSTALLS = 0.85  # share of nodes that install in a rollout
@@ -113,7 +108,7 @@ class World(Kernel):
         machine.placing = None
         machine.paused_until_s = 0.0
         machine.watching = False
-        installed = self.versions[machine.version]
+        installed, gossip_s = self.versions[machine.version], self.config.gossip_s
         config = NodeConfig(
             id=machine.name,
             installed=installed,
@@ -124,7 +119,7 @@ class World(Kernel):
             has_own_program=machine.has_program,
             bootstrap_expect=self.config.bootstrap_expect,
             partitions=self.config.partitions,
-            gossip=machine.place if self.config.gossip_s else "",
+            gossip=machine.place if gossip_s else "",
             collections=(
                 {COLLECTION: formats(self, machine.version)} if machine.has_program else {}
             ),
@@ -141,7 +136,7 @@ class World(Kernel):
             probing=self.config.probing,
             supervision=None if machine.has_program else self.config.supervision,
             checks=self.config.checks,
-            gossiping=self._gossiping(machine),
+            gossiping=GossipConfig(machine.place, interval_s=gossip_s) if gossip_s else None,
         )
         if self.tracing:
             self.narrate(f"{machine.name} starts with {config.installed}")
@@ -153,10 +148,6 @@ class World(Kernel):
         self.feed(machine, Start())
         self.network.subscribe(machine, members=False)
 
-    def _gossiping(self, machine: Machine) -> GossipConfig | None:
-        interval_s = self.config.gossip_s
-        return GossipConfig(machine.place, interval_s=interval_s) if interval_s else None
-
     def perform(self, machine: Machine, effect: Effect) -> None:
         """Perform one effect of a node."""
         match effect:
@@ -167,7 +158,7 @@ class World(Kernel):
             case SetTimer():
                 self._set_timer(machine, effect)
             case Stopped():
-                self.agenda.after(0.0, partial(self._end, machine, machine.life))
+                self.if_alive_after(machine, 0.0, partial(self.kill, machine))
             case WatchMembers(on):
                 self._watch_members(machine, on=on)
             case Persist():
@@ -212,18 +203,19 @@ class World(Kernel):
     def _on_machine(
         self, machine: Machine, effect: RunTurnStep | StopTurnStep | RunProbes | MeasureChecks
     ) -> None:
-        if isinstance(effect, RunTurnStep | StopTurnStep):
-            self.turns.perform(machine, effect)
-            return
-        result: Input
-        if isinstance(effect, RunProbes):
-            result = Probed(effect.call, self.why_unhealthy(machine))
-        else:
-            sample = Sample(float(self.versions[machine.version] == self.bad_release))
-            result = ChecksMeasured(
-                effect.call, {check.name: sample for check in self.config.checks}
-            )
-        self.feed_later(machine, self.rng.uniform(*_PROBE_S), result)
+        match effect:
+            case RunTurnStep():
+                self.turns.begin(machine, effect)
+            case StopTurnStep():
+                self.turns.stop(machine)
+            case RunProbes(call):
+                probed = Probed(call, self.why_unhealthy(machine))
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
+            case MeasureChecks():
+                sample = Sample(float(self.versions[machine.version] == self.bad_release))
+                samples = {check.name: sample for check in self.config.checks}
+                measured = ChecksMeasured(effect.call, samples)
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), measured)
 
     def _watch_members(self, machine: Machine, *, on: bool) -> None:
         machine.watching = on
@@ -231,19 +223,14 @@ class World(Kernel):
             self.network.subscribe(machine, members=True)
 
     def _set_timer(self, machine: Machine, effect: SetTimer) -> None:
-        timer, token, life = effect.timer, effect.token, machine.life
-        machine.timers[timer] = token
+        machine.timers[effect.timer] = effect.token
 
         def fire() -> None:
-            if machine.timers.get(timer) == token and machine.life == life:
-                self.feed(machine, TimerFired(timer, token))
+            if machine.timers.get(effect.timer) == effect.token:
+                self.feed(machine, TimerFired(effect.timer, effect.token))
 
         wait_s = max(0.0, (effect.at_s - self.clock_s(machine)) / machine.drift)
-        self.agenda.after(wait_s, fire)
-
-    def _end(self, machine: Machine, life: int) -> None:
-        if machine.life == life:
-            self.kill(machine)
+        self.if_alive_after(machine, wait_s, fire)
 
     def _persist(self, machine: Machine, effect: Persist) -> None:
         def saved() -> None:
@@ -258,8 +245,7 @@ class World(Kernel):
 
         took_s = self.rng.uniform(0.0001, 0.004)
         machine.saved_until_s = max(self.agenda.now_s, machine.saved_until_s) + took_s
-        act = partial(self.act_when_awake, machine, machine.life, saved)
-        self.agenda.after(machine.saved_until_s - self.agenda.now_s, act)
+        self.act_later(machine, machine.saved_until_s - self.agenda.now_s, saved)
 
     def _switch(self, machine: Machine, effect: Switch) -> None:
         result: Input = Switched(effect.attempt)

@@ -16,7 +16,15 @@ from peerupgrade.runtime.disk_writer import DirectWriter
 from peerupgrade.runtime.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.settings import Settings
-from peerupgrade.testing.memory import MemoryCluster, MemoryConnection, MemoryDisk, Server
+from peerupgrade.testing.memory import (
+    MemoryBus,
+    MemoryCluster,
+    MemoryConnection,
+    MemoryDisk,
+    MemoryLockServer,
+    MemoryStore,
+    Server,
+)
 
 # The program of one release: it registers callbacks and collections on a node that has not started.
 Release: TypeAlias = Callable[[Node], Any]
@@ -159,9 +167,9 @@ class Cluster:
         connection = self._connections[settings.name] = MemoryConnection(self.store)
         yield (
             Ports(
-                store=connection.store(),
-                locks=[connection.lock_server(0)],
-                bus=connection.bus(),
+                store=MemoryStore(connection),
+                locks=[MemoryLockServer(connection, 0)],
+                bus=MemoryBus(connection),
                 disk=self.disks.setdefault(settings.name, MemoryDisk()),
                 clock=_LoopClock(),
                 writer=DirectWriter(),

@@ -1,4 +1,4 @@
-"""In-process store, lock servers, pub/sub, gossip and disk, for tests and experiments.
+"""In-process store, lock servers, pub/sub and disk, for tests and experiments.
 
 Theory of operation: a `MemoryCluster` serves any number of nodes in one event loop. It follows the
 rules of `core.store`, so it answers like a real server, and has methods that cause the faults of
@@ -11,7 +11,7 @@ import asyncio
 import errno
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from itertools import count, islice
+from itertools import islice
 from typing import Protocol, TypeAlias
 
 from peerupgrade.adapters.clock import unix_ms
@@ -24,7 +24,6 @@ from peerupgrade.core.messages.broadcasts import (
 )
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.locks import LockReply, LockRequest
-from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.replies import Failed, Reply
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.partitions import Place
@@ -32,7 +31,6 @@ from peerupgrade.core.store import execute
 from peerupgrade.core.store.lock import execute_lock
 from peerupgrade.core.store.state import LockState, StoreState
 from peerupgrade.errors import UnavailableError
-from peerupgrade.ports import SendFault, Traffic
 
 Receive: TypeAlias = Callable[[Broadcast], None]
 
@@ -200,18 +198,6 @@ class MemoryConnection:
         for receive in self._subscribers:
             asyncio.get_running_loop().call_soon(receive, Subscribed())
 
-    def store(self) -> MemoryStore:
-        """Connect to the store."""
-        return MemoryStore(self)
-
-    def lock_server(self, index: int) -> MemoryLockServer:
-        """Connect to a lock server; number 0 is the store."""
-        return MemoryLockServer(self, index)
-
-    def bus(self) -> MemoryBus:
-        """Connect to the pub/sub."""
-        return MemoryBus(self)
-
     def execute(self, request: Request) -> Reply:
         """Carry out one request to the store."""
         return Failed("the store is down") if self._is_cut else self._cluster.execute(request)
@@ -334,88 +320,6 @@ class MemoryBus:
             await asyncio.get_running_loop().create_future()  # never done
         finally:
             unsubscribe()
-
-
-class MemoryNetwork:
-    """Gossip between nodes in one event loop.
-
-    Attributes:
-        cut_off: addresses whose packets are lost, in both directions.
-    """
-
-    def __init__(self) -> None:
-        self.cut_off: set[str] = set()
-        self._transports: dict[str, MemoryTransport] = {}
-        self._ports = count(1)
-
-    def transport(self) -> MemoryTransport:
-        """Make the transport of another node."""
-        return MemoryTransport(self, f"127.0.0.1:{next(self._ports)}")
-
-    def attach(self, transport: MemoryTransport) -> None:
-        """Start delivering packets to a transport."""
-        self._transports[transport.address] = transport
-
-    def detach(self, transport: MemoryTransport) -> None:
-        """Stop delivering packets to a transport."""
-        self._transports.pop(transport.address, None)
-
-    def send(self, source: str, to: str, packet: Packet) -> None:
-        """Deliver a packet later, as a real network does."""
-        asyncio.get_running_loop().call_soon(self._deliver, source, to, packet)
-
-    def _deliver(self, source: str, to: str, packet: Packet) -> None:
-        transport = self._transports.get(to)
-        if transport is not None and self.cut_off.isdisjoint((source, to)):
-            transport.deliver(packet, source)
-
-
-class MemoryTransport:
-    """`ports.Transport` of a `MemoryNetwork`."""
-
-    def __init__(self, network: MemoryNetwork, address: str) -> None:
-        self._network = network
-        self._address = address
-        self._traffic = Traffic()
-        self._receive: Callable[[Packet, str], None] | None = None
-        self._closed = False
-
-    @property
-    def address(self) -> str:
-        """`host:port` at which other nodes reach this one."""
-        return self._address
-
-    @property
-    def traffic(self) -> Traffic:
-        """Packet counters."""
-        return self._traffic
-
-    async def start(self, receive: Callable[[Packet, str], None]) -> None:
-        """Start receiving."""
-        self._receive = receive
-        self._network.attach(self)
-
-    def send(self, to: str, packet: Packet) -> None:
-        """Send without waiting; packets may have any size here."""
-        if self._closed:
-            return
-        host, _, port = to.rpartition(":")
-        if not host or not port.isdigit():
-            self._traffic.unsent[SendFault.NO_ADDRESS] += 1
-            return
-        self._traffic.sent += 1
-        self._network.send(self._address, to, packet)
-
-    def deliver(self, packet: Packet, source: str) -> None:
-        """Receive a packet."""
-        assert self._receive is not None
-        self._traffic.received += 1
-        self._receive(packet, source)
-
-    async def aclose(self) -> None:
-        """Stop sending and receiving."""
-        self._closed = True
-        self._network.detach(self)
 
 
 class MemoryDisk:

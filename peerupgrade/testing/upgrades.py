@@ -18,6 +18,7 @@ from peerupgrade.errors import (
     SuspendedError,
     UnavailableError,
 )
+from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.testing.cluster import Cluster
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
@@ -108,9 +109,7 @@ def rolling(
                     play = partial(_run, operation, (old, new), nodes, partial(make_cluster, seed))
                     error = play(drawn)
                     if error is not None:
-                        shortest, error = _shrink(play, drawn, error)
-                        _explain(error, seed, shortest)
-                        raise error
+                        raise _shortest_error(play, drawn, error, seed)
 
         test.__name__, test.__doc__ = operation.__name__, operation.__doc__
         test.__module__, test.__qualname__ = operation.__module__, operation.__qualname__
@@ -162,8 +161,8 @@ class _Upgrade:
         self._operation = operation
         self._shared = shared
         old, new = (
-            release if isinstance(release, Installed) else partial(_call, release, shared)
-            for release in releases
+            one if isinstance(one, Installed) else lambda node, one=one: one(node, shared)
+            for one in releases
         )
         self._releases = {_OLD: old, _NEW: new}
         self._installed: dict[str, str] = {}
@@ -236,38 +235,24 @@ class _Upgrade:
         return str(self.cluster.store.state.record.acting) == version
 
 
-def _call(release: Callable[[Any, dict[str, Any]], Any], shared: dict[str, Any], node: Any) -> Any:
-    return release(node, shared)
+def _shortest_error(
+    play: Callable[[Sequence[_Move]], Exception | None],
+    moves: list[_Move],
+    error: Exception,
+    seed: int,
+) -> Exception:
+    """Return the error of the shortest upgrade that fails alike, with that upgrade as a note."""
 
+    def fails(fewer: list[_Move]) -> bool:
+        nonlocal error
+        found = play(fewer)
+        if found is not None and type(found) is type(error):
+            error = found
+        return error is found
 
-# --- failures -------------------------------------------------------------------------------------
-
-
-def _shrink(
-    play: Callable[[Sequence[_Move]], Exception | None], moves: list[_Move], error: Exception
-) -> tuple[list[_Move], Exception]:
-    """Leave out moves as long as the same kind of error follows."""
-    size, replays = max(1, len(moves) // 2), 0
-    while replays < _REPLAYS_MAX:
-        at, before = 0, len(moves)
-        while at < len(moves) and replays < _REPLAYS_MAX:
-            fewer = moves[:at] + moves[at + size :]
-            found = play(fewer)
-            replays += 1
-            if type(found) is type(error):
-                assert found is not None
-                moves, error = fewer, found
-            else:
-                at += size
-        if size == 1 and len(moves) == before:
-            break
-        size = max(1, size // 2)
-    return moves, error
-
-
-def _explain(error: Exception, seed: int, moves: Sequence[_Move]) -> None:
-    story = [f"{number}. {move}" for number, move in enumerate(moves, 1)]
-    story.append(f"{len(moves) + 1}. every other node gets the new release")
-    error.add_note(
-        "\n".join((f"The shortest upgrade that fails (first_seed={seed}, seeds=1):", *story))
-    )
+    shortest = shortest_failure(moves, fails, _REPLAYS_MAX)
+    story = [f"{number}. {move}" for number, move in enumerate(shortest, 1)]
+    story.append(f"{len(shortest) + 1}. every other node gets the new release")
+    title = f"The shortest upgrade that fails (first_seed={seed}, seeds=1):"
+    error.add_note("\n".join((title, *story)))
+    return error

@@ -1,4 +1,4 @@
-"""Gossip between nodes: on sockets and in memory alike."""
+"""Gossip between nodes, on sockets."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -8,7 +8,6 @@ import pytest_asyncio
 
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.ports import SendFault
-from peerupgrade.testing.memory import MemoryNetwork
 from tests.support.values import replace
 from tests.wire.packets import ACK, PACKETS, TABLE, many
 
@@ -30,16 +29,12 @@ class Ear:
         return [packet for packet, _ in self.heard]
 
 
-@pytest_asyncio.fixture(params=["sockets", "memory"])
-async def ears(request):
-    network = MemoryNetwork()
+@pytest_asyncio.fixture
+async def ears():
     async with AsyncExitStack() as stack:
         ears = []
         for _ in range(3):
-            if request.param == "memory":
-                transport = network.transport()
-            else:
-                transport = await GossipLink.bind("127.0.0.1:0", "blue")
+            transport = await GossipLink.bind("127.0.0.1:0", "blue")
             stack.push_async_callback(transport.aclose)
             ear = Ear(transport)
             await ear.start()
@@ -98,18 +93,3 @@ async def test_a_closed_peer_receives_nothing(ears):
     one.transport.send(three.transport.address, ACK)
     assert await three.hears(1) == [ACK]
     assert (one.heard, two.heard) == ([], [])
-
-
-async def test_in_memory_nodes_can_be_cut_off():
-    network = MemoryNetwork()
-    one, two = Ear(network.transport()), Ear(network.transport())
-    for ear in (one, two):
-        await ear.start()
-    network.cut_off.add(two.transport.address)
-    one.transport.send(two.transport.address, ACK)
-    two.transport.send(one.transport.address, ACK)
-    await asyncio.sleep(0.01)
-    assert (one.heard, two.heard) == ([], [])
-    network.cut_off.clear()
-    one.transport.send(two.transport.address, ACK)
-    assert await two.hears(1) == [ACK]

@@ -16,8 +16,7 @@ from peerupgrade.sim.campaign import Campaign, run_seeds
 from peerupgrade.sim.checks import checker, judging
 from peerupgrade.sim.faults import FAULTS
 from peerupgrade.sim.plan import draw_config
-from peerupgrade.sim.run import run_seed
-from peerupgrade.sim.shrink import shrink
+from peerupgrade.sim.run import run_seed, shrink_seed
 from peerupgrade.sim.world import World
 from tests.support.waiting import wait_until
 
@@ -40,7 +39,7 @@ def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     monkeypatch.setattr(judging, "mutually_understood", broken)
     failed = run_seed(3)
     assert failed.problem == "S7: broken"
-    smallest = shrink(3, 5)
+    smallest = shrink_seed(3, 5)
     assert smallest.problem == "S7: broken"
     assert [one.kind for one in smallest.happened] == ["node started"] * 4
     assert any("operates at" in line for line in smallest.story)

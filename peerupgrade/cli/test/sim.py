@@ -118,11 +118,11 @@ def _print(campaign: Campaign) -> None:
 
 
 def _report_failure(failed: SeedResult, nodes: int, story: TextIO) -> None:
-    from peerupgrade.sim.shrink import shrink
+    from peerupgrade.sim.run import shrink_seed
 
     print_message(f"{failed.problem}")
     print_message(f"reproduce: python -m peerupgrade sim --seed {failed.seed} --nodes {nodes}")
-    smallest = shrink(failed.seed, nodes)
+    smallest = shrink_seed(failed.seed, nodes)
     faults = sum(happening.is_fault for happening in smallest.happened)
     print_message(f"reduced to {faults} faults and {len(smallest.happened) - faults} other events")
     numbers = ",".join(str(happening.number) for happening in smallest.happened)

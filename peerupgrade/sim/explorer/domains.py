@@ -15,9 +15,10 @@ until the table has it.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import fields
 from enum import IntEnum
+from functools import cache
 from types import MemberDescriptorType
 from typing import Any
 
@@ -193,29 +194,18 @@ def _domains() -> dict[tuple[type, str], Domain]:
 
 
 _DOMAINS = _domains()
-_known: dict[type, tuple[tuple[str, Domain], ...]] = {}
 
 
-def compared_fields(kind: type) -> tuple[tuple[str, Domain], ...]:
+@cache
+def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
     """The fields of a dataclass that count, each with its domain.
 
     Raises:
         TypeError: a field can be compared in several ways, and the table does not say how.
     """
-    if kind not in _known:
-        found = [
-            (name, _domain_of(kind, name, str(kind.__annotations__[name])))
-            for name in _field_names(kind)
-        ]
-        _known[kind] = tuple(one for one in found if one[1] is not Domain.IGNORED)
-    return _known[kind]
-
-
-def _field_names(kind: Any) -> Sequence[str]:
-    if issubclass(kind, Struct):
-        names: Sequence[str] = kind.__struct_fields__
-        return names
-    return [field.name for field in fields(kind)]
+    names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
+    found = [(name, _domain_of(kind, name, str(kind.__annotations__[name]))) for name in names]
+    return tuple(one for one in found if one[1] is not Domain.IGNORED)
 
 
 def _domain_of(kind: type, name: str, annotation: str) -> Domain:

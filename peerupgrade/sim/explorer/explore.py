@@ -34,7 +34,7 @@ from peerupgrade.sim.explorer.small_world import (
     formed,
 )
 from peerupgrade.sim.explorer.stage import Journal
-from peerupgrade.sim.story import outcome
+from peerupgrade.sim.story import of_effect, outcome
 
 _ROUND_S, _ROUNDS = 10.0, 4
 _POLL_S = 0.5
@@ -320,10 +320,7 @@ def story(config: Config, path: list[StageEvent]) -> list[str]:
             lines.append(f"{number:3d}  {what}")
             break
         outcomes = [outcome(one.request, one.reply) for one in journal.served]
-        outcomes += [
-            f"{name} operates at {version}" if version else f"{name} suspends: {reason}"
-            for name, version, reason in journal.operated
-        ]
+        outcomes += [of_effect(name, effect) for name, effect in journal.operated]
         lines.append(f"{number:3d}  {'; '.join([what, *filter(None, outcomes)])}")
     return lines
 

@@ -98,7 +98,7 @@ class _Flat:
 
     def add_fields(self, value: object) -> None:
         """Flatten a dataclass field by field and append it."""
-        kind = type(value)
+        kind: type = type(value)
         self.plain.append(kind.__name__)
         for name, domain in compared_fields(kind):
             if domain is Domain.VALUE:

@@ -85,9 +85,9 @@ def judge(stage: Stage, ghost: Ghost, journal: Journal) -> Ghost:
     """
     for served in journal.served:
         ghost = _after_request(stage, ghost, served)
-    for name, version, _ in journal.operated:
-        if version is not None:
-            ghost = _after_switch(stage.hosts[name], ghost, version)
+    for name, effect in journal.operated:
+        if effect.version is not None:
+            ghost = _after_switch(stage.hosts[name], ghost, effect.version)
     for name, order in journal.steps_begun:
         _check_step(stage, ghost, name, order)
     progress = [order.progress for _, order in journal.steps_done]
@@ -171,14 +171,14 @@ def _after_request(stage: Stage, ghost: Ghost, served: ServedRequest) -> Ghost:
             assert view.record is not None
             if view.record is served.before:
                 return ghost  # the same mastership has claimed twice
-            judging.require(
-                invariants.commits_ascend(ghost.newest, epoch, 0)
-            )  # the epoch itself must be a new one
+            judging.require(invariants.commits_ascend(ghost.newest, epoch, 0))  # a new epoch
             return replace(ghost, newest=(epoch, view.record.revision))
-        case requests.Admit(id=name), Admitted():
-            return _after_registration(ghost, name)
-        case requests.Attach(member=member), Attached() if member.id in served.members:
-            return _after_registration(ghost, member.id)
+        case requests.Admit(id=name) | requests.Attach(
+            member=Member(id=name)
+        ), Admitted() | Attached() if name in served.members:
+            return replace(
+                ghost, members=ghost.members | {name}, forgotten=ghost.forgotten - {name}
+            )
         case requests.Leave(id=name), Done():
             return replace(ghost, members=ghost.members - {name})
         case requests.Exclude(id=name), Done():
@@ -191,12 +191,6 @@ def _after_request(stage: Stage, ghost: Ghost, served: ServedRequest) -> Ghost:
             return replace(ghost, held=False)  # also when the answer says that it may be lost
         case _:
             return ghost
-
-
-def _after_registration(ghost: Ghost, name: str) -> Ghost:
-    if name in ghost.members and name not in ghost.forgotten:
-        return ghost
-    return replace(ghost, members=ghost.members | {name}, forgotten=ghost.forgotten - {name})
 
 
 def _after_commit(ghost: Ghost, kind: str, served: ServedRequest, stage: Stage) -> Ghost:

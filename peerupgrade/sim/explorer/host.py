@@ -8,19 +8,21 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
 from peerupgrade.core.messages import effects, inputs
-from peerupgrade.core.messages.broadcasts import Broadcast
+from peerupgrade.core.messages.broadcasts import Broadcast, Subscribed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 
 SOON_S = 0.3  # a timer this near may fire although the clock stands still
 
 Work: TypeAlias = (
-    effects.Persist
+    effects.CallLock
+    | effects.SetTimer
+    | effects.WatchMembers
+    | effects.Persist
     | effects.Switch
     | effects.Drain
     | effects.RunSteps
     | effects.StopSteps
-    | effects.RunTurnStep
     | effects.RunProbes
 )
 
@@ -161,6 +163,12 @@ class Host:
     def begin(self, work: Work) -> None:
         """Begin something that ends with an event of its own, or interrupt it."""
         match work:
+            case effects.CallLock():
+                self.locking = (*self.locking, work)
+            case effects.SetTimer(timer):
+                self.timers[timer] = work
+            case effects.WatchMembers(on):
+                self.watching, self.member_messages = on, (Subscribed(),) if on else ()
             case effects.Persist(state):
                 self.saving = state
             case effects.Switch(_, _, attempt):
@@ -171,8 +179,6 @@ class Host:
                 self.preparing = work
             case effects.StopSteps():
                 self.preparing = None
-            case effects.RunTurnStep(order):
-                self.ordered = order
             case effects.RunProbes(call):
                 self.probing = call
 

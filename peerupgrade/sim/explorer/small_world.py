@@ -284,7 +284,8 @@ class SmallWorld:
         match move.kind:
             case "start":
                 stage.start(name)
-                _save_token(stage, name)
+                if stage.hosts[name].saving is not None:  # a crash before that is like no start
+                    stage.do(StageEvent("saved", name))
             case "replace":
                 stage.kill(name, lose_requests=self.config.grain is not Grain.FINE)
                 stage.install(name, *self._next(stage.hosts[name]))
@@ -301,17 +302,13 @@ class SmallWorld:
                 before = self._before(stage.hosts[name])
                 assert before is not None
                 stage.install(name, *before)
-                stage.start(name)
-                _save_token(stage, name)
+                self.do(StageEvent("start", name))
             case "wait":
                 self._wait()
             case _:
-                if move.kind in STRIKES:
-                    self._strike(move)
-                else:
-                    stage.do(move)
+                self._strike_or_deliver(move)
 
-    def _strike(self, move: StageEvent) -> None:
+    def _strike_or_deliver(self, move: StageEvent) -> None:
         stage, name = self.stage, move.host
         match move.kind:
             case "crash":
@@ -341,7 +338,7 @@ class SmallWorld:
                 stage.fail_over()
                 self.ghost = writes_lost(stage, self.ghost)
             case _:
-                pass
+                stage.do(move)
 
     def _spend(self, fault: str) -> None:
         self.faults = replace(self.faults, **{fault: getattr(self.faults, fault) - 1})
@@ -359,12 +356,6 @@ class SmallWorld:
             for timer in _POLLS:
                 if host.awake and timer in stage.hosts[name].timers:
                     stage.do(StageEvent("timer", name, timer=timer))
-
-
-def _save_token(stage: Stage, name: str) -> None:
-    """Write the token of a start to disk. A crash before that is the same as no start."""
-    if stage.hosts[name].saving is not None:
-        stage.do(StageEvent("saved", name))
 
 
 def formed(config: Config) -> SmallWorld:

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar, assert_never
+from typing import NamedTuple, TypeVar
 
 from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.config import NodeConfig
@@ -36,8 +36,9 @@ from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.sim.explorer.host import Asked, Draws, Host, StageEvent, Work, numbered
+from peerupgrade.sim.explorer.host import Asked, Draws, Host, StageEvent, numbered
 from peerupgrade.sim.explorer.immediate import immediate_event, queue_newest
+from peerupgrade.sim.machines.machine import operating_node
 from peerupgrade.sim.servers import SimLockServer, SimStore
 
 _T = TypeVar("_T")
@@ -93,7 +94,7 @@ class Journal:
     """
 
     served: list[ServedRequest] = field(default_factory=list)
-    operated: list[tuple[str, Version | None, str]] = field(default_factory=list)
+    operated: list[tuple[str, effects.Operate]] = field(default_factory=list)
     steps_begun: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
     steps_done: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
 
@@ -155,26 +156,14 @@ class Stage:
 
     def operating(self) -> list[OperatingNode]:
         """Return every node that operates now, paused ones included."""
-        found = []
-        for host in self.hosts.values():
-            membership = host.node.membership if host.node is not None else None
-            if membership is None or membership.operating is None:
-                continue
-            if self.config.lease_s and self.clock_s >= membership.lease.deadline_s:
-                continue  # every guarded operation checks the clock first
-            config = membership.config
-            start = (membership.persisted_state.token, membership.incarnation)
-            found.append(
-                OperatingNode(
-                    host.name,
-                    start,
-                    config.installed,
-                    config.lowest,
-                    membership.operating,
-                    provisional=membership.provisional or host.shown,
-                )
-            )
-        return found
+        return [
+            operating_node(host.node.membership, host.shown)
+            for host in self.hosts.values()
+            if host.node is not None
+            and host.node.membership.operating is not None
+            # Every guarded operation checks the clock first.
+            and not (self.config.lease_s and self.clock_s >= host.node.membership.lease.deadline_s)
+        ]
 
     def possible(self) -> list[StageEvent]:
         """Return everything that can happen next by itself, in a fixed order."""
@@ -207,7 +196,10 @@ class Stage:
                 self._reach_lock(host, event.which)
             case "reply":
                 reply, host.replies = _taken(host.replies, event.which)
-                self._reply(host, reply)
+                is_own = reply.requester is effects.Requester.MEMBERSHIP
+                if is_own and host.slept_at_call is not None and reply.call > host.slept_at_call:
+                    host.slept_at_call = None
+                self._feed(host, reply)
             case "voted":
                 vote, host.votes = _taken(host.votes, event.which)
                 self._feed(host, vote)
@@ -270,26 +262,13 @@ class Stage:
                 host.asked = tuple(sorted((*host.asked, asked), key=lambda one: one.call.requester))
                 if effect.requester is effects.Requester.MEMBERSHIP:
                     host.called = effect.call
-            case effects.CallLock():
-                host.locking = (*host.locking, effect)
-            case effects.SetTimer(timer):
-                host.timers[timer] = effect
-            case effects.WatchMembers(on):
-                host.watching, host.member_messages = on, (Subscribed(),) if on else ()
-            case (
-                effects.Persist()
-                | effects.Switch()
-                | effects.Drain()
-                | effects.RunSteps()
-                | effects.StopSteps()
-                | effects.RunTurnStep()
-                | effects.RunProbes()
-            ):
-                self._begin_work(host, effect)
+            case effects.RunTurnStep(order):
+                host.ordered = order
+                self._journal.steps_begun.append((host.name, order))
             case effects.SendToMaster(message):
                 self._publish([message])
-            case effects.Operate(version, reason):
-                self._journal.operated.append((host.name, version, reason))
+            case effects.Operate():
+                self._journal.operated.append((host.name, effect))
             case effects.Stopped():
                 host.stopped = True
                 host.end_process()
@@ -298,19 +277,9 @@ class Stage:
             case effects.ConvertRecords() | effects.MeasureChecks():
                 raise AssertionError("no program here has a collection or checks")
             case _:
-                assert_never(effect)
-
-    def _begin_work(self, host: Host, work: Work) -> None:
-        host.begin(work)
-        if isinstance(work, effects.RunTurnStep):
-            self._journal.steps_begun.append((host.name, work.order))
+                host.begin(effect)
 
     # --- messages ---------------------------------------------------------------------------------
-
-    def _reply(self, host: Host, reply: inputs.StoreReplied) -> None:
-        if host.slept_at_call is not None and reply.requester is effects.Requester.MEMBERSHIP:
-            host.slept_at_call = None if reply.call > host.slept_at_call else host.slept_at_call
-        self._feed(host, reply)
 
     def _reach_store(self, host: Host, which: int) -> None:
         asked, host.asked = _taken(host.asked, which)

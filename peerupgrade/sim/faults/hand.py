@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import TypeAlias
+from typing import Concatenate, ParamSpec, TypeAlias
 
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.world import World
+
+_Options = ParamSpec("_Options")
 
 
 @dataclass(slots=True)
@@ -38,9 +40,19 @@ class Hand:
         setattr(thing, name, value)
         self.later(low_s, high_s, lambda: setattr(thing, name, type(value)()))
 
+    def unset_for_a_while(self, thing: object, name: str, low_s: float, high_s: float) -> None:
+        """Clear a flag, and set it again after a while."""
+        setattr(thing, name, False)
+        self.later(low_s, high_s, lambda: setattr(thing, name, True))
+
     def later(self, low_s: float, high_s: float, action: Callable[[], object]) -> None:
         """Act after a while."""
         self.world.agenda.after(self.rng.uniform(low_s, high_s), action)
+
+    def restart(self, machine: Machine, low_s: float, high_s: float) -> None:
+        """Kill a machine's process, and start it again after a while."""
+        self.world.kill(machine)
+        self.revive_later(low_s, high_s, machine)
 
     def revive_later(self, low_s: float, high_s: float, machine: Machine) -> None:
         """Start a machine's process again, after a while."""
@@ -48,3 +60,15 @@ class Hand:
 
 
 Fault: TypeAlias = Callable[[Hand], bool]  # False if the fault could not happen
+
+
+def on_a_machine(
+    happen: Callable[Concatenate[Hand, Machine, _Options], bool | None],
+) -> Callable[Concatenate[Hand, _Options], bool]:
+    """Make a fault of a function that strikes a running machine, or returns False if it cannot."""
+
+    def strike(hand: Hand, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:
+        machine = hand.pick_machine()
+        return machine is not None and happen(hand, machine, *args, **kwargs) is not False
+
+    return strike

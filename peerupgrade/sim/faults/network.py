@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peerupgrade.sim.faults.hand import Hand
-from peerupgrade.sim.machines.machine import Link, Machine
+from peerupgrade.sim.faults.hand import Hand, on_a_machine
+from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.network import CALM_DELAY_S
 
 _WHILE_S = (0.5, 4.0)
@@ -29,11 +29,9 @@ def delay(hand: Hand) -> bool:
     return True
 
 
-def slow_link(hand: Hand) -> bool:
+@on_a_machine
+def slow_link(hand: Hand, machine: Machine) -> None:
     """Delay the messages of one machine."""
-    machine = hand.pick_machine()
-    if machine is None:
-        return False
     link = machine.link
     link.delay_s = hand.rng.choice((0.1, 0.6))
 
@@ -43,50 +41,31 @@ def slow_link(hand: Hand) -> bool:
         link.delay_s = 0.0
 
     hand.later(1.0, 8.0, heal)
-    return True
-
-
-def cut(hand: Hand) -> bool:
-    """Cut one machine off from the store."""
-    return _partition(hand, "requests_cut", "answers_cut")
-
-
-def cut_requests(hand: Hand) -> bool:
-    """Lose all requests of one machine."""
-    return _partition(hand, "requests_cut")
-
-
-def cut_answers(hand: Hand) -> bool:
-    """Lose all answers to one machine; its requests are executed."""
-    return _partition(hand, "answers_cut")
 
 
 def cut_locks(hand: Hand) -> bool:
     """Cut one machine off from all lock servers but the store."""
-    return bool(hand.world.locks) and _partition(hand, "locks_cut")
+    return bool(hand.world.locks) and cut(hand, ("locks_cut",))
 
 
-def _partition(hand: Hand, *directions: str) -> bool:
-    machine = hand.pick_machine()
-    if machine is None:
-        return False
-    for direction in directions:
-        setattr(machine.link, direction, True)
+@on_a_machine
+def cut(hand: Hand, machine: Machine, flags: tuple[str, ...]) -> None:
+    """Cut connections of one machine for a while; `flags`: of its `Link`."""
+    for flag in flags:
+        setattr(machine.link, flag, True)
 
     def heal() -> None:
-        for direction in directions:
-            setattr(machine.link, direction, False)
+        for flag in flags:
+            setattr(machine.link, flag, False)
         reconnect(hand, machine)
 
     hand.later(0.2, 10.0, heal)
-    return True
 
 
 def reconnect(hand: Hand, machine: Machine) -> None:
     """Note that a machine was cut off until now, and renew its subscriptions."""
     machine.link.cut_until_s = hand.world.agenda.now_s
-    if machine.node is not None:
-        hand.world.network.resubscribe(machine)
+    hand.world.network.resubscribe(machine)
 
 
 def part(hand: Hand) -> bool:
@@ -99,43 +78,20 @@ def part(hand: Hand) -> bool:
     return True
 
 
-def mute(hand: Hand) -> bool:
-    """Lose the gossip that one node sends."""
-    return _disturb_gossip(hand, "mute")
-
-
-def deafen(hand: Hand) -> bool:
-    """Lose the gossip that is sent to one node."""
-    return _disturb_gossip(hand, "deaf")
-
-
-def _disturb_gossip(hand: Hand, how: str) -> bool:
+def disturb_gossip(hand: Hand, flag: str) -> bool:
+    """Lose the gossip from or to one node for a while; `flag`: of its `Link`."""
     return hand.world.config.gossip_s > 0 and hand.strike(
-        lambda machine: hand.set_for_a_while(machine.link, how, True, 0.5, 10.0)
+        lambda machine: hand.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
     )
 
 
-def silence_bus(hand: Hand) -> bool:
-    """Lose the pub/sub messages to one machine."""
-    return _disturb_bus(hand, "bus_cut")
-
-
-def shuffle_bus(hand: Hand) -> bool:
-    """Delay and reorder the pub/sub messages to one machine."""
-    return _disturb_bus(hand, "bus_reorders")
-
-
-def _disturb_bus(hand: Hand, how: str) -> bool:
-    machine = hand.pick_machine()
-    if machine is None:
-        return False
-    link: Link = machine.link
-    setattr(link, how, True)
+@on_a_machine
+def disturb_bus(hand: Hand, machine: Machine, flag: str) -> None:
+    """Lose or reorder the pub/sub messages to one machine for a while; `flag`: of its `Link`."""
+    setattr(machine.link, flag, True)
 
     def heal() -> None:
-        setattr(link, how, False)
-        if machine.node is not None:
-            hand.world.network.resubscribe(machine)
+        setattr(machine.link, flag, False)
+        hand.world.network.resubscribe(machine)
 
     hand.later(0.1, 3.0, heal)
-    return True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.sim.crashpoints import CRASH_POINTS
-from peerupgrade.sim.faults.hand import Hand
+from peerupgrade.sim.faults.hand import Hand, on_a_machine
 from peerupgrade.sim.machines.kernel import Trap
 from peerupgrade.sim.machines.machine import Machine
 
@@ -34,31 +34,21 @@ _CRASH_LOOPS = 0.6
 
 def kill(hand: Hand) -> bool:
     """Kill a process, and start it again."""
-
-    def die(machine: Machine) -> None:
-        hand.world.kill(machine)
-        hand.revive_later(0.05, 8.0, machine)
-
-    return hand.strike(die)
+    return hand.strike(lambda machine: hand.restart(machine, 0.05, 8.0))
 
 
-def kill_and_wipe(hand: Hand) -> bool:
+@on_a_machine
+def kill_and_wipe(hand: Hand, machine: Machine) -> None:
     """Kill a process and lose its disk, and start it again."""
-
-    def lose(machine: Machine) -> None:
-        hand.world.kill(machine)
-        machine.disk, machine.disk_lost = PersistedState(), True
-        hand.revive_later(0.05, 8.0, machine)
-
-    return hand.strike(lose)
+    hand.restart(machine, 0.05, 8.0)
+    machine.disk, machine.disk_lost = PersistedState(), True
 
 
 def flap(hand: Hand) -> bool:
     """Kill a process again and again, soon after each start."""
 
     def die(machine: Machine, again: int = _FLAPS) -> None:
-        hand.world.kill(machine)
-        hand.revive_later(0.01, 0.2, machine)
+        hand.restart(machine, 0.01, 0.2)
         if again > 1:
             hand.later(0.2, 0.8, lambda: die(machine, again - 1))
 
@@ -105,9 +95,10 @@ def drift_clock(hand: Hand) -> bool:
     return hand.strike(lambda machine: hand.world.set_clock(machine, drift=drift))
 
 
-def fill_disk(hand: Hand) -> bool:
-    """Fill a machine's disk: nothing can be saved for a while."""
-    return hand.strike(lambda machine: hand.set_for_a_while(machine, "disk_full", True, 0.5, 6.0))
+@on_a_machine
+def disturb(hand: Hand, machine: Machine, flag: str, for_s: tuple[float, float]) -> None:
+    """Set a flag of a `Machine` for a while: its disk is full, its codec or its probes fail."""
+    hand.set_for_a_while(machine, flag, True, *for_s)
 
 
 def fail_callback(hand: Hand) -> bool:
@@ -124,16 +115,6 @@ def hang_callback(hand: Hand) -> bool:
     )
 
 
-def fail_codec(hand: Hand) -> bool:
-    """Make a program's codec fail for a while."""
-    return hand.strike(lambda machine: hand.set_for_a_while(machine, "codec_fails", True, 1.0, 8.0))
-
-
-def make_unhealthy(hand: Hand) -> bool:
-    """Make the probes of a program fail for a while."""
-    return hand.strike(lambda machine: hand.set_for_a_while(machine, "unhealthy", True, 1.0, 8.0))
-
-
 def end_program(hand: Hand) -> bool:
     """Make a supervised program exit, once or after each start for a while."""
     machines = [one for one in hand.world.machines.values() if one.program]
@@ -146,39 +127,29 @@ def end_program(hand: Hand) -> bool:
     return True
 
 
-def fail_step(hand: Hand) -> bool:
-    """Make the next `before` step fail, whichever node is master then."""
+def fail_once_everywhere(hand: Hand, counter: str) -> bool:
+    """Make the next hook or step fail on each machine; `counter`: of `Machine`."""
     for machine in hand.world.machines.values():
-        machine.step_fails = 1
+        setattr(machine, counter, 1)
     return bool(hand.world.machines)
 
 
-def start_copy(hand: Hand) -> bool:
+@on_a_machine
+def start_copy(hand: Hand, victim: Machine) -> None:
     """Start a copy of a running node's machine, with its state directory."""
-
-    def start(victim: Machine) -> None:
-        if victim.disk.admitted_token != victim.disk.token:
-            return  # a start that the store has not admitted yet is the same start in the copy
-        machines = hand.world.machines
-        place = f"{victim.name}*{len(machines)}"
+    # A start that the store has not admitted yet would be the same start in the copy.
+    if victim.disk.admitted_token == victim.disk.token:
         disk, lost = victim.disk, victim.disk_lost
-        copy = Machine(victim.name, victim.version, place=place, disk=disk, disk_lost=lost)
-        machines[place] = copy
-        hand.world.start(copy)
-
-    return hand.strike(start)
+        _start_namesake(hand, Machine(victim.name, victim.version, disk=disk, disk_lost=lost))
 
 
-def start_impostor(hand: Hand) -> bool:
-    """Start a node of the same name on another machine."""
+@on_a_machine
+def start_impostor(hand: Hand, victim: Machine) -> None:
+    """Start a node of the same name on another machine, whose disk is like a lost one."""
+    _start_namesake(hand, Machine(victim.name, hand.rng.randint(0, victim.version), disk_lost=True))
 
-    def start(victim: Machine) -> None:
-        machines = hand.world.machines
-        place = f"{victim.name}*{len(machines)}"
-        version = hand.rng.randint(0, victim.version)
-        # Its disk knows as little about the node as one that was lost.
-        impostor = Machine(victim.name, version, place=place, disk_lost=True)
-        machines[place] = impostor
-        hand.world.start(impostor)
 
-    return hand.strike(start)
+def _start_namesake(hand: Hand, machine: Machine) -> None:
+    machine.place = f"{machine.name}*{len(hand.world.machines)}"
+    hand.world.machines[machine.place] = machine
+    hand.world.start(machine)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
-from peerupgrade.core.messages.inputs import InstalledChanged, Resign, SetAway, Stop
+from peerupgrade.core.messages.inputs import Resign, SetAway, Stop
 from peerupgrade.core.messages.requests import Exclude, SetDowngrade, SetFreezes, SetHold
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Freeze
@@ -27,37 +27,31 @@ from peerupgrade.core.rollout.commands import (
     StartTask,
 )
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.sim.faults.hand import Hand
+from peerupgrade.sim.faults.hand import Hand, on_a_machine
 from peerupgrade.sim.faults.nodes import arm_at
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.orchestrator import BUDGET, Orchestrator
 
-_DOWNGRADE_POINTS = tuple(
-    f"{when} commit {step}"
-    for step in (
-        DecisionKind.FORMATS_ENFORCED,
-        DecisionKind.LOWERED,
-        DecisionKind.DOWNGRADE_REFUSED,
-    )
-    for when in ("before", "after")
+
+def _around(*kinds: DecisionKind) -> tuple[str, ...]:
+    """Return the crash points before and after these commits."""
+    return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
+
+
+_DOWNGRADE_POINTS = _around(
+    DecisionKind.FORMATS_ENFORCED, DecisionKind.LOWERED, DecisionKind.DOWNGRADE_REFUSED
 )
-_ROLLOUT_POINTS = tuple(
-    f"{when} commit {step}"
-    for step in (
-        DecisionKind.PREPARING,
-        DecisionKind.STAGE_ENDED,
-        DecisionKind.PROBATION_DUE,
-        DecisionKind.PROBATION,
-        DecisionKind.PROBATION_PASSED,
-        DecisionKind.PROBATION_WITHDRAWN,
-    )
-    for when in ("before", "after")
+_ROLLOUT_POINTS = _around(
+    DecisionKind.PREPARING,
+    DecisionKind.STAGE_ENDED,
+    DecisionKind.PROBATION_DUE,
+    DecisionKind.PROBATION,
+    DecisionKind.PROBATION_PASSED,
+    DecisionKind.PROBATION_WITHDRAWN,
 )
-_LEVEL_POINTS = tuple(f"{when} commit {DecisionKind.LEVEL_RAISED}" for when in ("before", "after"))
-_REPARTITION_POINTS = tuple(
-    f"{when} commit {step}"
-    for step in (DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED)
-    for when in ("before", "after")
+_LEVEL_POINTS = _around(DecisionKind.LEVEL_RAISED)
+_REPARTITION_POINTS = _around(
+    DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
 )
 _LEAVE_POINTS = ("before leave", "after leave")
 _ARMED = 0.5  # probability that something happens at one of them
@@ -75,23 +69,13 @@ _NEWER_LEVELS = 2  # protocol levels above that of this release
 _ASKS = 60  # how often an operator asks for a downgrade or a rollout before giving up
 
 
-def upgrade(hand: Hand) -> bool:
-    """Upgrade a node to the next release."""
-    return _install(hand, 1)
-
-
-def skip(hand: Hand) -> bool:
-    """Upgrade a node and skip a release."""
-    return _install(hand, 2)
-
-
-def _install(hand: Hand, steps: int) -> bool:
-    machine = hand.pick_machine()
-    if machine is None or machine.version + steps >= len(hand.world.versions):
+@on_a_machine
+def upgrade(hand: Hand, machine: Machine, releases: int) -> bool:
+    """Upgrade a node by a number of releases."""
+    if machine.version + releases >= len(hand.world.versions):
         return False
-    hand.world.kill(machine)
-    machine.version += steps
-    hand.revive_later(0.05, 1.0, machine)
+    hand.restart(machine, 0.05, 1.0)
+    machine.version += releases
     return True
 
 
@@ -102,17 +86,8 @@ def replace_in_place(hand: Hand) -> bool:
     if machine is None or machine.version + 1 >= len(hand.world.versions):
         return False
     machine.version += 1
-    installed = hand.world.versions[machine.version]
-    hand.world.feed(
-        machine, InstalledChanged(installed, hand.world.lowest_supported(machine.version))
-    )
+    hand.world.reload(machine)
     return True
-
-
-def downgrade(hand: Hand) -> bool:
-    """R26: stop a node, check that it is away, and install the release before."""
-    machine = hand.pick_machine()
-    return machine is not None and _stop_for_older(hand, machine)
 
 
 def put_back(hand: Hand) -> bool:
@@ -136,24 +111,17 @@ def _replace(hand: Hand, machine: Machine, version: int) -> None:
     machine.version = version
     machine.older_unreported = True
     if machine.node is not None and not machine.has_program and hand.rng.random() < _SIGHUPS:
-        world.feed(
-            machine, InstalledChanged(world.versions[version], world.lowest_supported(version))
-        )
-        return
-    world.kill(machine)
-    hand.revive_later(0.05, 3.0, machine)
+        world.reload(machine)
+    else:
+        hand.restart(machine, 0.05, 3.0)
 
 
-def replace_agent(hand: Hand) -> bool:
+@on_a_machine
+def replace_agent(hand: Hand, machine: Machine) -> None:
     """Install the next release of peerupgrade on a node, or sometimes the one before."""
-    machine = hand.pick_machine()
-    if machine is None:
-        return False
-    step = -1 if hand.rng.random() < _BACK else 1
-    hand.world.kill(machine)
-    machine.level = min(max(LOWEST_LEVEL, machine.level + step), HIGHEST_LEVEL + _NEWER_LEVELS)
-    hand.revive_later(0.05, 1.0, machine)
-    return True
+    change = -1 if hand.rng.random() < _BACK else 1
+    machine.level = min(max(LOWEST_LEVEL, machine.level + change), HIGHEST_LEVEL + _NEWER_LEVELS)
+    hand.restart(machine, 0.05, 1.0)
 
 
 def replace_all_agents(hand: Hand) -> bool:
@@ -166,9 +134,8 @@ def replace_all_agents(hand: Hand) -> bool:
 
 def _install_next_agent(hand: Hand, machine: Machine) -> None:
     if machine.node is not None and machine.level < HIGHEST_LEVEL + _NEWER_LEVELS:
-        hand.world.kill(machine)
         machine.level += 1
-        hand.revive_later(0.05, 1.0, machine)
+        hand.restart(machine, 0.05, 1.0)
 
 
 def release(hand: Hand) -> bool:
@@ -221,11 +188,12 @@ def roll_back(hand: Hand) -> bool:
         for machine in hand.world.machines.values()
         if machine.node is not None and hand.world.versions[machine.version] > record.acting
     ]
-    taken_back = [_stop_for_older(hand, machine) for machine in ahead]
+    taken_back = [stop_for_older(hand, machine) for machine in ahead]
     return any(taken_back)
 
 
-def _stop_for_older(hand: Hand, machine: Machine) -> bool:
+def stop_for_older(hand: Hand, machine: Machine) -> bool:
+    """R26: stop a node, check that it is away, and install the release before."""
     if machine.version == 0:
         return False
     remembered = machine.disk.record
@@ -363,35 +331,27 @@ def roll_out_bad(hand: Hand) -> bool:
     return True
 
 
-def roll_out_spoiled(hand: Hand) -> bool:
+def roll_out_spoiled(hand: Hand, asks: int = _ASKS) -> bool:
     """Start a rollout as soon as that is possible, and mostly roll it back.
 
     Its installations can end in another version, or in something that nobody can read.
     """
-    _roll_out_spoiled(hand, _ASKS)
-    return True
-
-
-def _roll_out_spoiled(hand: Hand, asks: int) -> None:
     if roll_out(hand):
         for machine in hand.world.machines.values():
             machine.install_ends = hand.rng.choice((None, -1, 0, 0, 1))
         if hand.rng.random() < _REGRETS_SPOILED:
-            hand.later(1.0, 15.0, partial(_abort, hand, rollback=True))
+            hand.later(1.0, 15.0, partial(abort_rollout, hand, rollback=True))
     elif asks:
-        hand.later(0.1, 1.0, partial(_roll_out_spoiled, hand, asks - 1))
+        hand.later(0.1, 1.0, partial(roll_out_spoiled, hand, asks - 1))
+    return True
 
 
 def pause_rollout(hand: Hand) -> bool:
     """Pause the rollout for a while."""
-
-    def resume() -> None:
-        hand.world.command(ResumeRollout("operator"))
-
-    if not hand.world.command(PauseRollout("operator", "looking")):
-        return False
-    hand.later(0.5, 5.0, resume)
-    return True
+    paused = hand.world.command(PauseRollout("operator", "looking"))
+    if paused:
+        hand.later(0.5, 5.0, partial(hand.world.command, ResumeRollout("operator")))
+    return paused
 
 
 def retry_or_skip(hand: Hand) -> bool:
@@ -406,37 +366,16 @@ def retry_or_skip(hand: Hand) -> bool:
     return world.command(RetryNode(name, "operator") if again else left_out)
 
 
-def abort_rollout(hand: Hand) -> bool:
-    """Abort the rollout."""
-    return _abort(hand, rollback=False)
-
-
-def roll_back_rollout(hand: Hand) -> bool:
-    """Roll the rollout back."""
-    return _abort(hand, rollback=True)
-
-
-def _abort(hand: Hand, *, rollback: bool) -> bool:
+def abort_rollout(hand: Hand, *, rollback: bool) -> bool:
     """Abort the rollout, and perhaps contradict that later, even after its end."""
     other = AbortRollout("operator", rollback=hand.rng.random() < 0.5, now=_hurries(hand))
-
-    def contradict() -> None:
-        hand.world.command(other)
-
     if hand.rng.random() < _CONTRADICTS:
-        hand.later(0.0, 8.0, contradict)
+        hand.later(0.0, 8.0, partial(hand.world.command, other))
     return hand.world.command(AbortRollout("operator", rollback=rollback, now=_hurries(hand)))
 
 
 def _hurries(hand: Hand) -> bool:
     return hand.rng.random() < _HURRIES
-
-
-def fail_turn_step(hand: Hand) -> bool:
-    """Make the next step of a node upgrade fail on each machine."""
-    for machine in hand.world.machines.values():
-        machine.turn_fails = 1
-    return bool(hand.world.machines)
 
 
 def leave(hand: Hand) -> bool:
@@ -451,14 +390,11 @@ def leave(hand: Hand) -> bool:
     return hand.strike(go)
 
 
-def mark_away(hand: Hand) -> bool:
+@on_a_machine
+def mark_away(hand: Hand, machine: Machine) -> None:
     """Drain a node for a while."""
-
-    def rest(machine: Machine) -> None:
-        hand.world.feed(machine, SetAway(True))
-        hand.later(0.2, 4.0, lambda: hand.world.feed(machine, SetAway(False)))
-
-    return hand.strike(rest)
+    hand.world.feed(machine, SetAway(True))
+    hand.later(0.2, 4.0, lambda: hand.world.feed(machine, SetAway(False)))
 
 
 def join(hand: Hand) -> bool:
@@ -505,10 +441,10 @@ def exclude_stopped(hand: Hand) -> bool:
     return _exclude(hand, machine, confirm_stopped=True)
 
 
-def exclude_by_lease(hand: Hand) -> bool:
+@on_a_machine
+def exclude_by_lease(hand: Hand, machine: Machine) -> bool:
     """Exclude any node without checking; the store decides (R7)."""
-    machine = hand.pick_machine()
-    return machine is not None and _exclude(hand, machine, confirm_stopped=False)
+    return _exclude(hand, machine, confirm_stopped=False)
 
 
 def _exclude(hand: Hand, machine: Machine, *, confirm_stopped: bool) -> bool:

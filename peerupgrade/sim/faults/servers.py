@@ -2,49 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from peerupgrade.core.store import LockState
 from peerupgrade.sim.faults.hand import Hand
 from peerupgrade.sim.faults.network import reconnect
 from peerupgrade.sim.machines.observed import PartitionRestarted, WritesLost
-from peerupgrade.sim.servers import SimStore
 
 
-def _reconnect_all(hand: Hand) -> None:
-    for machine in hand.world.machines.values():
-        if machine.node is not None:
-            hand.world.network.resubscribe(machine)
-
-
-def restart(hand: Hand) -> bool:
-    """Kill the store, and restart it without losing anything."""
-    store = hand.world.store
+def restart(hand: Hand, *, loses_writes: bool) -> bool:
+    """Kill the store, and restart it; it loses writes as in a failover to its lagging replica."""
+    world, store = hand.world, hand.world.store
     if not store.up:
         return False
     store.up = False
 
     def back() -> None:
-        store.restart()
-        _reconnect_all(hand)
+        if loses_writes:
+            store.lose()
+            world.observe(world, WritesLost())
+        else:
+            store.restart()
+        world.network.resubscribe(*world.machines.values())
 
-    hand.later(0.1, 6.0, back)
-    return True
-
-
-def forget(hand: Hand) -> bool:
-    """Restart the store without its last writes, or fail over to its lagging replica."""
-    store = hand.world.store
-    if not store.up:
-        return False
-    store.up = False
-
-    def back() -> None:
-        store.lose()
-        hand.world.observe(hand.world, WritesLost())
-        _reconnect_all(hand)
-
-    hand.later(0.1, 3.0, back)
+    hand.later(0.1, 3.0 if loses_writes else 6.0, back)
     return True
 
 
@@ -67,7 +46,7 @@ def split(hand: Hand) -> bool:
             reconnect(hand, machine)
 
     hand.later(0.3, 8.0, heal)
-    _reconnect_all(hand)
+    world.network.resubscribe(*machines)
     return True
 
 
@@ -84,17 +63,8 @@ def wipe(hand: Hand) -> bool:
     return True
 
 
-def restart_partition(hand: Hand) -> bool:
-    """Kill the server of a partition, and restart it without losing anything."""
-    return _lose_partition(hand, SimStore.restart)
-
-
-def fail_over_partition(hand: Hand) -> bool:
-    """Fail over to the lagging replica of a partition, or restart it without its last writes."""
-    return _lose_partition(hand, SimStore.lose)
-
-
-def _lose_partition(hand: Hand, returns: Callable[[SimStore], None]) -> bool:
+def restart_partition(hand: Hand, *, loses_writes: bool) -> bool:
+    """Kill the server of a partition, and restart it; see `restart`."""
     running = [store for store in hand.world.partitions if store.up]
     if not running:
         return False
@@ -103,7 +73,7 @@ def _lose_partition(hand: Hand, returns: Callable[[SimStore], None]) -> bool:
 
     def back() -> None:
         if not store.up:
-            returns(store)
+            (store.lose if loses_writes else store.restart)()
             hand.world.observe(hand.world, PartitionRestarted(store))
 
     hand.later(0.1, 3.0, back)
@@ -114,9 +84,7 @@ def lose_replica_of_partition(hand: Hand) -> bool:
     """Cut off the replica of a partition: none of its writes is durable for a while."""
     if not (hand.world.partitions and hand.world.config.with_replica):
         return False
-    store = hand.rng.choice(hand.world.partitions)
-    store.replica_up = False
-    hand.later(0.5, 5.0, lambda: setattr(store, "replica_up", True))
+    hand.unset_for_a_while(hand.rng.choice(hand.world.partitions), "replica_up", 0.5, 5.0)
     return True
 
 
@@ -136,12 +104,9 @@ def fill(hand: Hand) -> bool:
 
 def lose_replica(hand: Hand) -> bool:
     """Cut off the replica: no write is durable for a while."""
-    store = hand.world.store
-    if not store.with_replica:
-        return False
-    store.replica_up = False
-    hand.later(0.5, 5.0, lambda: setattr(store, "replica_up", True))
-    return True
+    if hand.world.store.with_replica:
+        hand.unset_for_a_while(hand.world.store, "replica_up", 0.5, 5.0)
+    return hand.world.store.with_replica
 
 
 def jump_clock(hand: Hand) -> bool:
@@ -155,23 +120,13 @@ def jump_clock(hand: Hand) -> bool:
     return True
 
 
-def lose_lock_server(hand: Hand) -> bool:
-    """Make a lock server hang for a while."""
-    return _lose_lock_server(hand, amnesia=False)
-
-
-def wipe_lock_server(hand: Hand) -> bool:
-    """Restart a lock server with nothing, after a whole ttl (R30)."""
-    return _lose_lock_server(hand, amnesia=True)
-
-
-def _lose_lock_server(hand: Hand, *, amnesia: bool) -> bool:
+def lose_lock_server(hand: Hand, *, amnesia: bool) -> bool:
+    """Make a lock server hang for a while, or restart it empty after a whole ttl (R30)."""
     if not hand.world.locks:
         return False
     server = hand.rng.choice(hand.world.locks)
-    server.up = False
     if amnesia:
         server.state = LockState()
     down_s = hand.world.config.ttl_s if amnesia else 0.5
-    hand.later(down_s, down_s + 5.0, lambda: setattr(server, "up", True))
+    hand.unset_for_a_while(server, "up", down_s, down_s + 5.0)
     return True

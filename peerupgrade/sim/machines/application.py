@@ -60,19 +60,14 @@ class SimApplication:
     keys: int = _KEYS  # to which programs write
 
     def begin(self, machine: Machine) -> None:
-        """Begin to write, when the process of a machine has started."""
-        self._soon(machine, machine.life)
+        """Plan the next operation of a machine's process."""
+        wait_s = self.rng.uniform(*_INTERVAL_S)
+        self.world.if_alive_after(machine, wait_s, partial(self._operate, machine))
 
-    def _soon(self, machine: Machine, life: int) -> None:
-        self.world.agenda.after(
-            self.rng.uniform(*_INTERVAL_S), partial(self._operate, machine, life)
-        )
-
-    def _operate(self, machine: Machine, life: int) -> None:
+    def _operate(self, machine: Machine) -> None:
         """Begin an operation if the node operates, and plan the next one."""
-        if machine.life != life or machine.node is None:
-            return
-        self._soon(machine, life)
+        assert machine.node is not None
+        self.begin(machine)
         membership = machine.node.membership
         origin, version = membership.origin, membership.operating
         if machine.paused(self.world.agenda.now_s) or origin is None or version is None:
@@ -82,8 +77,7 @@ class SimApplication:
         behaviour = Behaviour(version, membership.provisional)
         machine.operations.running[behaviour] += 1
         send = partial(self._send, machine, origin, behaviour)
-        act = partial(self.world.act_when_awake, machine, life, send)
-        self.world.agenda.after(self.rng.uniform(*_WORK_S), act)
+        self.world.act_later(machine, self.rng.uniform(*_WORK_S), send)
 
     def _send(self, machine: Machine, origin: Origin, behaviour: Behaviour) -> None:
         self.written += 1

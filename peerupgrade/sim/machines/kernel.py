@@ -56,7 +56,7 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.agenda import Agenda
 from peerupgrade.sim.crashpoints import deed
-from peerupgrade.sim.machines.machine import Machine
+from peerupgrade.sim.machines.machine import Machine, operating_node
 from peerupgrade.sim.machines.observed import InputHandled, Observed
 from peerupgrade.sim.servers import SimLockServer, SimStore
 
@@ -140,7 +140,7 @@ class Kernel(ABC):
     def __post_init__(self) -> None:
         self.store = SimStore(self.config.with_replica)
         self.layouts = (Layout(partitions=self.config.partitions),)
-        for place in Layout(partitions=self.config.partitions).places:
+        for place in self.layouts[0].places:
             self.server_of(place)
         self.locks = [SimLockServer() for _ in range(self.config.lock_servers - 1)]
         self.versions = [parse_version(text) for text in self.config.versions]
@@ -200,15 +200,24 @@ class Kernel(ABC):
             machine.node, machine.watching, machine.program = None, False, 0
             machine.life += 1
 
+    def restart(self, machine: Machine, version: int | None = None) -> None:
+        """Kill the process, and start it again; `version`: a release to install in between."""
+        self.kill(machine)
+        machine.version = machine.version if version is None else version
+        self.start(machine)
+
+    def reload(self, machine: Machine) -> None:
+        """Let an agent read the installed version again (SIGHUP)."""
+        version = machine.version
+        self.feed(machine, InstalledChanged(self.versions[version], self.lowest_supported(version)))
+
     def pause(self, machine: Machine, duration_s: float) -> None:
         """Pause the process (SIGSTOP) for a while."""
         machine.paused_until_s = self.agenda.now_s + duration_s
-        self.agenda.after(duration_s + _WAKE_S, partial(self._wake, machine, machine.life))
+        self.if_alive_after(machine, duration_s + _WAKE_S, partial(self._wake, machine))
 
-    def _wake(self, machine: Machine, life: int) -> None:
-        if machine.life != life:
-            return
-        backlog, machine.backlog = machine.backlog, []
+    def _wake(self, machine: Machine) -> None:
+        life, backlog, machine.backlog = machine.life, machine.backlog, []
         for action in backlog:
             if machine.life == life:
                 action()
@@ -221,6 +230,15 @@ class Kernel(ABC):
             machine.backlog.append(partial(self.act_when_awake, machine, life, action))
             return
         action()
+
+    def act_later(self, machine: Machine, delay_s: float, action: Callable[[], None]) -> None:
+        """Let the process act after a delay, or when its pause ends after that."""
+        self.agenda.after(delay_s, partial(self.act_when_awake, machine, machine.life, action))
+
+    def if_alive_after(self, machine: Machine, delay_s: float, action: Callable[[], None]) -> None:
+        """Act after a delay if the process is still the same one, even if it is paused."""
+        life = machine.life
+        self.agenda.after(delay_s, lambda: action() if machine.life == life else None)
 
     def is_running(self, name: str) -> bool:
         """True if a process of that node name is alive on any machine."""
@@ -247,27 +265,13 @@ class Kernel(ABC):
 
     def operating(self) -> list[OperatingNode]:
         """Return every node that operates now, paused ones included."""
-        found = []
-        for machine in self.machines.values():
-            membership = machine.node.membership if machine.node else None
-            version = membership.operating if membership else None
-            if membership is None or version is None or self.has_lease_lapsed(machine):
-                continue  # every guarded operation checks the clock first
-            config = membership.config
-            start = (membership.persisted_state.token, membership.persisted_state.incarnation)
-            found.append(
-                OperatingNode(
-                    machine.name,
-                    start,
-                    config.installed,
-                    config.lowest,
-                    version,
-                    membership.record.level if membership.record else config.lowest_level,
-                    (config.lowest_level, config.highest_level),
-                    membership.provisional or machine.operations.provisional,
-                )
-            )
-        return found
+        return [
+            operating_node(machine.node.membership, machine.operations.provisional)
+            for machine in self.machines.values()
+            if machine.node is not None
+            and machine.node.membership.operating is not None
+            and not self.has_lease_lapsed(machine)  # every guarded operation checks the clock first
+        ]
 
     def expect_report(self, machine: Machine) -> None:
         """Note that the store cannot know yet what is installed on the machine.
@@ -305,13 +309,7 @@ class Kernel(ABC):
 
     def feed_later(self, machine: Machine, delay_s: float, event: Input) -> None:
         """Feed an input after a delay, if the process still lives."""
-        life = machine.life
-
-        def deliver() -> None:
-            if machine.life == life:
-                self.feed(machine, event)
-
-        self.agenda.after(delay_s, deliver)
+        self.if_alive_after(machine, delay_s, partial(self.feed, machine, event))
 
     def feed_result(self, machine: Machine, effect: Effect, result: Input) -> None:
         """Feed the result of an effect; there is a crash point just before."""
@@ -326,13 +324,7 @@ class Kernel(ABC):
         self, machine: Machine, delay_s: float, effect: Effect, result: Input
     ) -> None:
         """Feed the result of an effect after a delay."""
-        life = machine.life
-
-        def deliver() -> None:
-            if machine.life == life:
-                self.feed_result(machine, effect, result)
-
-        self.agenda.after(delay_s, deliver)
+        self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
     def _spring_trap(self, when: str, machine: Machine, effect: Effect) -> Trap | None:
         """Spring the trap at a crash point, if one is set there."""

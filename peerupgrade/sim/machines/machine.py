@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from peerupgrade.core.invariants import OperatingNode
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.broadcasts import MemberNews
 from peerupgrade.core.messages.effects import PersistedState, Timer
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
@@ -167,3 +169,24 @@ class Machine:
     def paused(self, now_s: float) -> bool:
         """True while the process is paused (SIGSTOP)."""
         return now_s < self.paused_until_s
+
+
+def operating_node(membership: Membership, draining: Version | None) -> OperatingNode:
+    """Return what the invariants judge of a node that operates.
+
+    Args:
+        membership: of the node.
+        draining: the version whose provisional behaviour its running operations still show.
+    """
+    config, record = membership.config, membership.record
+    assert membership.operating is not None
+    return OperatingNode(
+        config.id,
+        (membership.persisted_state.token, membership.incarnation),
+        config.installed,
+        config.lowest,
+        membership.operating,
+        record.level if record else config.lowest_level,
+        (config.lowest_level, config.highest_level),
+        membership.provisional or draining,
+    )

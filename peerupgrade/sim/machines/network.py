@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import TypeVar
@@ -28,7 +28,6 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed, Reply, SnapshotRead, View
 from peerupgrade.core.messages.requests import Request
-from peerupgrade.core.model.partitions import Place
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import STORE_TIMEOUT_S, Machine
@@ -55,10 +54,6 @@ class Network:
     duplication: float = 0.0
     delay_s: tuple[float, float] = CALM_DELAY_S
     parted: frozenset[str] = frozenset()
-    _uniform: Callable[[float, float], float] = field(init=False)
-
-    def __post_init__(self) -> None:
-        self._uniform = self.rng.uniform
 
     def calm(self) -> None:
         """End loss, duplication and delay."""
@@ -68,7 +63,7 @@ class Network:
 
     def delay(self, machine: Machine) -> float:
         """Draw the delay of one message to or from a machine."""
-        return self._uniform(*self.delay_s) + machine.link.delay_s
+        return self.rng.uniform(*self.delay_s) + machine.link.delay_s
 
     def _lost(self) -> bool:
         return self.loss > 0 and self.rng.random() < self.loss
@@ -92,11 +87,11 @@ class Network:
         self, machine: Machine, request: Request, answered: Callable[[Reply], None]
     ) -> None:
         """Send a request to the servers that it concerns, and call `answered` with the answer."""
-        steps = dialogue(request, machine.placing)
+        exchange = dialogue(request, machine.placing)
 
         def go_on(replies: list[Reply] | None) -> None:
             try:
-                questions = steps.send(replies) if replies is not None else next(steps)
+                questions = exchange.send(replies) if replies is not None else next(exchange)
             except StopIteration as end:
                 answered(end.value)
                 return
@@ -108,13 +103,11 @@ class Network:
                     go_on([found[number] for number in range(len(questions))])
 
             for number, question in enumerate(questions):
-                store = self._server(machine, question.place)
+                place = question.place
+                store = self._store_of(machine) if place is None else self.world.server_of(place)
                 self._ask(machine, store, question.request, partial(take, number))
 
         go_on(None)
-
-    def _server(self, machine: Machine, place: Place | None) -> SimStore:
-        return self._store_of(machine) if place is None else self.world.server_of(place)
 
     def _ask(
         self,
@@ -240,26 +233,23 @@ class Network:
         now_s, link = self.world.agenda.now_s, machine.link
         arrives_s = now_s + self.delay(machine)
         if link.bus_reorders:
-            arrives_s += self._uniform(0.0, 0.5)
+            arrives_s += self.rng.uniform(0.0, 0.5)
         else:
             arrives_s = max(link.bus_free_s, arrives_s)
             link.bus_free_s = arrives_s
         if isinstance(message, MemberNews) and not link.bus_reorders:
             link.news.append(message)
-            arrive = partial(self._deliver_news, machine, machine.life)
-            self.world.agenda.after(arrives_s - now_s, arrive)
+            arrive = partial(self._deliver_news, machine)
+            self.world.if_alive_after(machine, arrives_s - now_s, arrive)
             return
         if isinstance(message, RecordChanged):
             learn = partial(self._learn, machine, message.record)
-            act = partial(self.world.act_when_awake, machine, machine.life, learn)
-            self.world.agenda.after(arrives_s - now_s, act)
+            self.world.act_later(machine, arrives_s - now_s, learn)
         event = BroadcastReceived(message, on_members_channel=isinstance(message, MemberNews))
         self.world.feed_later(machine, arrives_s - now_s, event)
 
-    def _deliver_news(self, machine: Machine, life: int) -> None:
+    def _deliver_news(self, machine: Machine) -> None:
         """Deliver all news of members that are on their way, as a busy node reads them."""
-        if machine.life != life:
-            return
         news, machine.link.news = machine.link.news, []
         if news:
             self.world.feed(machine, MemberNewsReceived(tuple(news)))
@@ -280,11 +270,13 @@ class Network:
 
         self.world.agenda.after(self.delay(machine), connected)
 
-    def resubscribe(self, machine: Machine) -> None:
-        """Subscribe a machine again after its connection broke."""
-        self.subscribe(machine, members=False)
-        if machine.watching:
-            self.subscribe(machine, members=True)
+    def resubscribe(self, *machines: Machine) -> None:
+        """Subscribe the running ones of these machines again after their connections broke."""
+        for machine in machines:
+            if machine.node is not None:
+                self.subscribe(machine, members=False)
+            if machine.watching:
+                self.subscribe(machine, members=True)
 
 
 def _record_in(reply: Reply) -> ClusterRecord | None:

@@ -26,14 +26,12 @@ class ProgramRunner:
         if self.world.config.supervision is None or machine.has_program:
             return
         if runs and not machine.program:
-            self._start(machine, machine.life)
+            self._start(machine)
         elif not runs and machine.program:
             machine.program = 0
             self.world.feed_later(machine, 0.0, ProgramChanged(ProgramState.STOPPED))
 
-    def _start(self, machine: Machine, life: int) -> None:
-        if machine.life != life:
-            return
+    def _start(self, machine: Machine) -> None:
         machine.starts += 1
         machine.program = machine.starts
         self.world.feed_later(machine, 0.0, ProgramChanged(ProgramState.STARTED))
@@ -42,19 +40,16 @@ class ProgramRunner:
 
     def end(self, machine: Machine, after_s: float) -> None:
         """Make the program exit after a delay; its agent then restarts it."""
-        self.world.agenda.after(
-            after_s, partial(self._exit, machine, machine.life, machine.program)
-        )
+        self.world.if_alive_after(machine, after_s, partial(self._exit, machine, machine.program))
 
-    def _exit(self, machine: Machine, life: int, program: int) -> None:
-        if machine.life != life or machine.program != program or not program:
+    def _exit(self, machine: Machine, program: int) -> None:
+        if machine.program != program or not program:
             return
-        self.world.feed_later(
-            machine, 0.0, ProgramChanged(ProgramState.EXITED, "exited with status 1")
-        )
-        again = partial(self._again, machine, life, program)
-        self.world.agenda.after(self.rng.uniform(*_RESTART_S), again)
+        exited = ProgramChanged(ProgramState.EXITED, "exited with status 1")
+        self.world.feed_later(machine, 0.0, exited)
+        again = partial(self._again, machine, program)
+        self.world.if_alive_after(machine, self.rng.uniform(*_RESTART_S), again)
 
-    def _again(self, machine: Machine, life: int, program: int) -> None:
+    def _again(self, machine: Machine, program: int) -> None:
         if machine.program == program:
-            self._start(machine, life)
+            self._start(machine)

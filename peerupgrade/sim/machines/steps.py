@@ -41,7 +41,6 @@ def registered(config: WorldConfig, release: Version) -> dict[StepPhase, frozens
 @dataclass(frozen=True, slots=True)
 class _Run:
     machine: Machine
-    life: int
     effect: RunSteps
 
 
@@ -55,7 +54,7 @@ class StepRunner:
 
     def begin(self, machine: Machine, effect: RunSteps) -> None:
         """Run the steps of a job, from what the store has saved of them."""
-        run = _Run(machine, machine.life, effect)
+        run = _Run(machine, effect)
         self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
 
     def _loaded(self, run: _Run, reply: Reply) -> None:
@@ -80,9 +79,7 @@ class StepRunner:
             self._fail(run, "the step failed")
         else:
             took_s = self.rng.uniform(*_UNIT_S) + run.machine.callback_hangs_s
-            save = partial(self._save, run, todo)
-            act = partial(self.world.act_when_awake, run.machine, run.life, save)
-            self.world.agenda.after(took_s, act)
+            self.world.act_later(run.machine, took_s, partial(self._save, run, todo))
 
     def _save(self, run: _Run, todo: list[StepState]) -> None:
         (state, *rest), effect = todo, run.effect

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
-from peerupgrade.core.messages.effects import RunTurnStep, StopTurnStep, TurnStepOrder
-from peerupgrade.core.messages.inputs import InstalledChanged, StepOutcome, TurnStepEnded
+from peerupgrade.core.messages.effects import RunTurnStep, TurnStepOrder
+from peerupgrade.core.messages.inputs import StepOutcome, TurnStepEnded
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
@@ -38,23 +38,15 @@ class TurnRunner:
     ran: set[tuple[str, str, TurnStep, int]] = field(default_factory=set)
     running: dict[str, RunTurnStep] = field(default_factory=dict)
 
-    def perform(self, machine: Machine, effect: RunTurnStep | StopTurnStep) -> None:
-        """Begin a step, or stop the one that runs."""
-        if isinstance(effect, RunTurnStep):
-            self._begin(machine, effect)
-        else:
-            self._stop(machine)
-
-    def _begin(self, machine: Machine, effect: RunTurnStep) -> None:
+    def begin(self, machine: Machine, effect: RunTurnStep) -> None:
+        """Begin a step."""
         if not effect.order.check_only:
             self.world.observe(self.world, StepBegins(machine, effect.order))
         self.running[machine.place] = effect
-        wait_s = self.rng.uniform(*_STEP_S)
         end = partial(self._end, machine, effect)
-        act = partial(self.world.act_when_awake, machine, machine.life, end)
-        self.world.agenda.after(wait_s, act)
+        self.world.act_later(machine, self.rng.uniform(*_STEP_S), end)
 
-    def _stop(self, machine: Machine) -> None:
+    def stop(self, machine: Machine) -> None:
         """Stop the running step before it has done anything."""
         effect = self.running.pop(machine.place, None)
         if effect is not None:
@@ -85,10 +77,7 @@ class TurnRunner:
         if work.step is TurnStep.INSTALL:
             self._install(machine, work)
             if not machine.has_program and not machine.is_spoiled:
-                installed = world.versions[machine.version]
-                world.feed(
-                    machine, InstalledChanged(installed, world.lowest_supported(machine.version))
-                )
+                world.reload(machine)
         elif work.step is TurnStep.RESTART and machine.has_program:
             world.kill(machine)
             world.agenda.after(_RESTART_S, partial(world.revive, machine))
