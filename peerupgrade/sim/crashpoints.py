@@ -9,42 +9,29 @@ from __future__ import annotations
 
 from typing import get_args
 
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    ConvertRecords,
-    Drain,
-    Effect,
-    Persist,
-    RunSteps,
-    RunTurnStep,
-    Switch,
-)
+from peerupgrade.core.messages import effects, requests
 from peerupgrade.core.messages.locks import LockRequest
-from peerupgrade.core.messages.requests import (
-    Admit,
-    Attach,
-    Claim,
-    Commit,
-    Convert,
-    Exclude,
-    Init,
-    Leave,
-    MoveRecords,
-    Report,
-    Request,
-)
 from peerupgrade.core.raising.acting import DecisionKind
 
 # The requests of a node that write, without commits.
-_WRITES = (Init, Admit, Attach, Report, Leave, Claim, Convert, Exclude, MoveRecords)
+_WRITES = (
+    requests.Init,
+    requests.Admit,
+    requests.Attach,
+    requests.Report,
+    requests.Leave,
+    requests.Claim,
+    requests.Convert,
+    requests.Exclude,
+    requests.MoveRecords,
+)
 _LOCAL = {
-    Persist: "persist",
-    Switch: "switch",
-    Drain: "drain",
-    RunSteps: "preparation",
-    ConvertRecords: "codec",
-    RunTurnStep: "turn",
+    effects.Persist: "persist",
+    effects.Switch: "switch",
+    effects.Drain: "drain",
+    effects.RunSteps: "preparation",
+    effects.ConvertRecords: "codec",
+    effects.RunTurnStep: "turn",
 }
 
 
@@ -60,20 +47,20 @@ DEEDS = (
 CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "after"))
 
 
-def deed(effect: Effect) -> str:
+def deed(effect: effects.Effect) -> str:
     """Return the name of what an effect changes, one of `DEEDS`; "" if it changes nothing."""
     match effect:
-        case CallStore(request=request):
+        case effects.CallStore(request=request):
             return stored_deed(request)
-        case CallLock(request=request):
+        case effects.CallLock(request=request):
             return lock_deed(request)
         case _:
             return _LOCAL.get(type(effect), "")
 
 
-def stored_deed(request: Request) -> str:
+def stored_deed(request: requests.Request) -> str:
     """Return the name of what a request to the store changes."""
-    if isinstance(request, Commit):
+    if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
     return type(request).__name__.lower() if isinstance(request, _WRITES) else ""
 

@@ -7,16 +7,9 @@ from collections.abc import Collection
 from peerupgrade.core.calendar.windows import ALWAYS
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import SnapshotRead
-from peerupgrade.core.messages.requests import (
-    Exclude,
-    ReadSnapshot,
-    ReleaseHold,
-    Resolve,
-    ReturnSlot,
-    SlotOutcome,
-)
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.data import DataCode
@@ -40,7 +33,7 @@ _GONE = (
 
 def current_blockers(world: World) -> list[Blocker]:
     """Return the blockers that `why` would list."""
-    reply = world.execute(ReadSnapshot(), "operator")
+    reply = world.execute(requests.ReadSnapshot(), "operator")
     assert isinstance(reply, SnapshotRead)
     return find_blockers(reply.snapshot, reply.snapshot.now_ms)
 
@@ -49,7 +42,7 @@ def help_out(world: World) -> None:
     """Follow the remedies, start stopped nodes, and upgrade the others one release at a time."""
     record = world.store.state.record
     if record is not None and record.hold is not None:
-        world.execute(ReleaseHold("operator"), "operator")
+        world.execute(requests.ReleaseHold("operator"), "operator")
     _end_long_rollout(world)
     _return_slots(world)
     # What a node itself says is newer than what is known about the one that ran before it.
@@ -98,7 +91,7 @@ def _remove(world: World, blocker: Blocker, refused: Collection[str]) -> None:
         ):
             _exclude_old_self(world, blocker.subject)  # its agent has ended, and has said why
         case DataCode.PARKED:
-            world.execute(Resolve(COLLECTION, "", "retry", "operator"), "operator")
+            world.execute(requests.Resolve(COLLECTION, "", "retry", "operator"), "operator")
         case _:
             _help_rollout(world, blocker)
 
@@ -135,8 +128,8 @@ def _return_slots(world: World) -> None:
     for node_id, slot in list(world.store.state.slots.items()):
         if not slot.rollout_id:
             known = node_id in world.store.state.members
-            outcome = SlotOutcome.UNUSED if known else SlotOutcome.GONE
-            world.execute(ReturnSlot(node_id, "operator", outcome), "operator")
+            outcome = requests.SlotOutcome.UNUSED if known else requests.SlotOutcome.GONE
+            world.execute(requests.ReturnSlot(node_id, "operator", outcome), "operator")
 
 
 def _help_rollout(world: World, blocker: Blocker) -> None:
@@ -223,7 +216,7 @@ def _exclude_old_self(world: World, name: str) -> None:
             return
         if membership.persisted_state.token == member.token:
             return  # the answer to its admission is still under way
-    request = Exclude(name, "operator", "not running", True, member.incarnation)
+    request = requests.Exclude(name, "operator", "not running", True, member.incarnation)
     world.execute(request, "operator")
 
 
@@ -233,7 +226,7 @@ def _follow_refusal(world: World, machine: Machine) -> None:
     rule, other = (refusal.rule, refusal.other) if refusal is not None else ("", None)
     world.kill(machine)
     if rule == Rule.NAME_TAKEN and other is not None and not world.is_running(machine.name):
-        request = Exclude(machine.name, "operator", "disk lost", True, other.incarnation)
+        request = requests.Exclude(machine.name, "operator", "disk lost", True, other.incarnation)
         world.execute(request, "operator")
     elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH):
         machine.level += 1 if rule == Rule.LEVEL_TOO_LOW else -1

@@ -6,42 +6,24 @@ from copy import copy
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Claimed, Done, Failed, Imported, Reply
-from peerupgrade.core.messages.requests import (
-    Claim,
-    Commit,
-    Exclude,
-    Fence,
-    Fetch,
-    Import,
-    ReadRecord,
-    ReadSnapshot,
-    ReleaseHold,
-    Scan,
-    ServerRequest,
-    SetDowngrade,
-    SetFreezes,
-    SetHold,
-    SetRepartition,
-    SetRollout,
-    TakeSlot,
-)
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.store import LockState, StoreState, execute, execute_lock
 
-_Reads: TypeAlias = ReadRecord | ReadSnapshot | Fetch | Scan
+_Reads: TypeAlias = requests.ReadRecord | requests.ReadSnapshot | requests.Fetch | requests.Scan
 # Requests that are acknowledged only once a replica has them.
 _Promise: TypeAlias = (
-    SetHold
-    | ReleaseHold
-    | SetRollout
-    | SetDowngrade
-    | SetFreezes
-    | SetRepartition
-    | Exclude
-    | TakeSlot
+    requests.SetHold
+    | requests.ReleaseHold
+    | requests.SetRollout
+    | requests.SetDowngrade
+    | requests.SetFreezes
+    | requests.SetRepartition
+    | requests.Exclude
+    | requests.TakeSlot
 )
 REPLICA_LAG_S = (
     1.0  # a primary without its replica accepts writes this long (`min-replicas-max-lag`)
@@ -81,12 +63,16 @@ class SimStore:
         record = self.state.record
         return record if record is not None and record.identity == self.identity else None
 
-    def execute(self, request: ServerRequest, now_s: float) -> tuple[Reply, list[Broadcast]]:
+    def execute(
+        self, request: requests.ServerRequest, now_s: float
+    ) -> tuple[Reply, list[Broadcast]]:
         """Execute a request, and wait for the replica if the real client does."""
         if not isinstance(request, _Reads) and not self._writable(now_s):
             return Failed("the server refuses writes"), []
         reply, messages = execute(self.state, request, self.now_ms(now_s), self.identity)
-        waits = isinstance(request, Commit | Claim | Fence | Import | _Promise)
+        waits = isinstance(
+            request, requests.Commit | requests.Claim | requests.Fence | requests.Import | _Promise
+        )
         if waits and isinstance(reply, Done | Claimed | Imported) and self.with_replica:
             reply = reply if self.replicate() else _not_durable(request, reply)
         return reply, messages
@@ -153,7 +139,7 @@ class SimStore:
         self.identity = f"process{self.process}"
 
 
-def _not_durable(request: ServerRequest, reply: Done | Claimed | Imported) -> Reply:
+def _not_durable(request: requests.ServerRequest, reply: Done | Claimed | Imported) -> Reply:
     if isinstance(request, _Promise):
         return Failed("the replicas have not confirmed it")  # mutant: R23
     if isinstance(reply, Imported):

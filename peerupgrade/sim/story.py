@@ -2,18 +2,9 @@
 
 from __future__ import annotations
 
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit, Operate
 from peerupgrade.core.messages.replies import Done, Refused, Reply
-from peerupgrade.core.messages.requests import (
-    Commit,
-    Exclude,
-    ReleaseHold,
-    Request,
-    ReturnSlot,
-    SaveStep,
-    SetHold,
-    TakeSlot,
-)
 
 _REPORTED = ("admitted", "attached", "master", "lost mastership", "callback failed", "disk failed")
 
@@ -29,23 +20,30 @@ def of_effect(name: str, effect: Operate | Emit) -> str:
             return ""
 
 
-def outcome(request: Request, reply: Reply) -> str:
+def outcome(request: requests.Request, reply: Reply) -> str:
     """Describe the result of a request, to follow the sender's name; "" if it is no news."""
     match request, reply:
-        case Commit(kind=step), Done(view=view) if view.record is not None:
+        case requests.Commit(kind=step), Done(view=view) if view.record is not None:
             record = view.record
             return (
                 f"commits {step!r}: acting {record.acting}, floor {record.floor}, data"
                 f" {record.data} (revision {record.revision}, epoch {record.epoch})"
             )
-        case Commit(kind=step), _:
+        case requests.Commit(kind=step), _:
             return f"may not commit {step!r}: {type(reply).__name__.lower()}"
         case _, Refused(rule=rule):
             return f"is refused {type(request).__name__.lower()}: {rule}"
-        case SaveStep(phase=phase, version=version, done=done, total=total), _:
+        case requests.SaveStep(phase=phase, version=version, done=done, total=total), _:
             answer = type(reply).__name__.lower()
             return f"saves step {phase} {version}, {done} of {total}: {answer}"
-        case SetHold() | ReleaseHold() | Exclude() | TakeSlot() | ReturnSlot(), _:
+        case (
+            requests.SetHold()
+            | requests.ReleaseHold()
+            | requests.Exclude()
+            | requests.TakeSlot()
+            | requests.ReturnSlot(),
+            _,
+        ):
             return f"asks {type(request).__name__}: {type(reply).__name__.lower()}"
         case _:
             return ""

@@ -13,39 +13,7 @@ from random import Random
 from peerupgrade.core.data.servers import Question, execute_dialogue
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    ConvertRecords,
-    Drain,
-    Effect,
-    Emit,
-    MeasureChecks,
-    Operate,
-    Persist,
-    RunProbes,
-    RunSteps,
-    RunTurnStep,
-    SendPacket,
-    SendToMaster,
-    SetTimer,
-    Stopped,
-    StopSteps,
-    StopTurnStep,
-    Switch,
-    WatchMembers,
-)
-from peerupgrade.core.messages.inputs import (
-    ChecksMeasured,
-    Input,
-    Persisted,
-    PersistFailed,
-    Probed,
-    Start,
-    Switched,
-    SwitchFailed,
-    TimerFired,
-)
+from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.replies import Done, Failed, Reply
 from peerupgrade.core.messages.requests import MoveRecords, Request
 from peerupgrade.core.model.checks import Sample
@@ -145,40 +113,51 @@ class World(Kernel):
         machine.operations = GuardedOperations()
         if machine.has_program:
             self.application.begin(machine)
-        self.feed(machine, Start())
+        self.feed(machine, inputs.Start())
         self.network.subscribe(machine, members=False)
 
-    def perform(self, machine: Machine, effect: Effect) -> None:
+    def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Perform one effect of a node."""
         match effect:
-            case CallStore():
+            case effects.CallStore():
                 self.network.call_store(machine, effect)
-            case CallLock():
+            case effects.CallLock():
                 self.network.call_lock(machine, effect)
-            case SetTimer():
+            case effects.SetTimer():
                 self._set_timer(machine, effect)
-            case Stopped():
+            case effects.Stopped():
                 self.if_alive_after(machine, 0.0, partial(self.kill, machine))
-            case WatchMembers(on):
+            case effects.WatchMembers(on):
                 self._watch_members(machine, on=on)
-            case Persist():
+            case effects.Persist():
                 self._persist(machine, effect)
-            case Switch() | Drain() | RunSteps() | StopSteps() | ConvertRecords():
+            case (
+                effects.Switch()
+                | effects.Drain()
+                | effects.RunSteps()
+                | effects.StopSteps()
+                | effects.ConvertRecords()
+            ):
                 self._in_application(machine, effect)
-            case RunTurnStep() | StopTurnStep() | RunProbes() | MeasureChecks():
+            case (
+                effects.RunTurnStep()
+                | effects.StopTurnStep()
+                | effects.RunProbes()
+                | effects.MeasureChecks()
+            ):
                 self._on_machine(machine, effect)
-            case SendPacket():
+            case effects.SendPacket():
                 self.network.send_packet(machine, effect)
-            case SendToMaster(news):
+            case effects.SendToMaster(news):
                 self.network.send_to_master(machine, news)
-            case Operate() | Emit():
+            case effects.Operate() | effects.Emit():
                 self._report(machine, effect)
 
-    def _report(self, machine: Machine, effect: Operate | Emit) -> None:
+    def _report(self, machine: Machine, effect: effects.Operate | effects.Emit) -> None:
         if self.tracing:
             self.narrate(of_effect(machine.name, effect))
         self.observe(self, EffectEmitted(machine, effect))
-        if isinstance(effect, Operate):
+        if isinstance(effect, effects.Operate):
             self.programs.update(machine, runs=effect.version is not None)
         elif effect.event is EventName.UNCONFIRMED:
             self.programs.update(machine, runs=True)
@@ -186,35 +165,44 @@ class World(Kernel):
     def _in_application(
         self,
         machine: Machine,
-        effect: Switch | Drain | RunSteps | StopSteps | ConvertRecords,
+        effect: effects.Switch
+        | effects.Drain
+        | effects.RunSteps
+        | effects.StopSteps
+        | effects.ConvertRecords,
     ) -> None:
         match effect:
-            case Switch():
+            case effects.Switch():
                 self._switch(machine, effect)
-            case Drain():
+            case effects.Drain():
                 self.application.drain(machine, effect)
-            case RunSteps():
+            case effects.RunSteps():
                 self.steps.begin(machine, effect)
-            case StopSteps():
+            case effects.StopSteps():
                 pass  # the worst that an application can do is to continue
-            case ConvertRecords():
+            case effects.ConvertRecords():
                 self.application.convert(machine, effect)
 
     def _on_machine(
-        self, machine: Machine, effect: RunTurnStep | StopTurnStep | RunProbes | MeasureChecks
+        self,
+        machine: Machine,
+        effect: effects.RunTurnStep
+        | effects.StopTurnStep
+        | effects.RunProbes
+        | effects.MeasureChecks,
     ) -> None:
         match effect:
-            case RunTurnStep():
+            case effects.RunTurnStep():
                 self.turns.begin(machine, effect)
-            case StopTurnStep():
+            case effects.StopTurnStep():
                 self.turns.stop(machine)
-            case RunProbes(call):
-                probed = Probed(call, self.why_unhealthy(machine))
+            case effects.RunProbes(call):
+                probed = inputs.Probed(call, self.why_unhealthy(machine))
                 self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
-            case MeasureChecks():
+            case effects.MeasureChecks():
                 sample = Sample(float(self.versions[machine.version] == self.bad_release))
                 samples = {check.name: sample for check in self.config.checks}
-                measured = ChecksMeasured(effect.call, samples)
+                measured = inputs.ChecksMeasured(effect.call, samples)
                 self.feed_later(machine, self.rng.uniform(*_PROBE_S), measured)
 
     def _watch_members(self, machine: Machine, *, on: bool) -> None:
@@ -222,36 +210,36 @@ class World(Kernel):
         if on:
             self.network.subscribe(machine, members=True)
 
-    def _set_timer(self, machine: Machine, effect: SetTimer) -> None:
+    def _set_timer(self, machine: Machine, effect: effects.SetTimer) -> None:
         machine.timers[effect.timer] = effect.token
 
         def fire() -> None:
             if machine.timers.get(effect.timer) == effect.token:
-                self.feed(machine, TimerFired(effect.timer, effect.token))
+                self.feed(machine, inputs.TimerFired(effect.timer, effect.token))
 
         wait_s = max(0.0, (effect.at_s - self.clock_s(machine)) / machine.drift)
         self.if_alive_after(machine, wait_s, fire)
 
-    def _persist(self, machine: Machine, effect: Persist) -> None:
+    def _persist(self, machine: Machine, effect: effects.Persist) -> None:
         def saved() -> None:
             # A crash between this write and its answer leaves the new state on disk.
             if machine.disk_full:
-                self.feed_result(machine, effect, PersistFailed("no space left"))
+                self.feed_result(machine, effect, inputs.PersistFailed("no space left"))
                 return
             machine.disk = effect.state
             self.feed_result_later(
-                machine, self.rng.uniform(0.0001, 0.002), effect, Persisted(effect.state)
+                machine, self.rng.uniform(0.0001, 0.002), effect, inputs.Persisted(effect.state)
             )
 
         took_s = self.rng.uniform(0.0001, 0.004)
         machine.saved_until_s = max(self.agenda.now_s, machine.saved_until_s) + took_s
         self.act_later(machine, machine.saved_until_s - self.agenda.now_s, saved)
 
-    def _switch(self, machine: Machine, effect: Switch) -> None:
-        result: Input = Switched(effect.attempt)
+    def _switch(self, machine: Machine, effect: effects.Switch) -> None:
+        result: inputs.Input = inputs.Switched(effect.attempt)
         if machine.callback_fails > 0:
             machine.callback_fails -= 1
-            result = SwitchFailed(effect.attempt, "the callback failed")
+            result = inputs.SwitchFailed(effect.attempt, "the callback failed")
         took_s = self.rng.uniform(0.0, 0.02) + machine.callback_hangs_s
         self.feed_result_later(machine, took_s, effect, result)
 

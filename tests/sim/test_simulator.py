@@ -10,10 +10,10 @@ from random import Random
 import pytest
 
 from peerupgrade.cli.look_up.guide import page
+from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Persist, PersistedState
 from peerupgrade.errors import ExitCode
 from peerupgrade.sim.campaign import Campaign, run_seeds
-from peerupgrade.sim.checks import checker, judging
 from peerupgrade.sim.faults import FAULTS
 from peerupgrade.sim.plan import draw_config
 from peerupgrade.sim.run import run_seed, shrink_seed
@@ -36,7 +36,7 @@ def test_every_seed_keeps_the_invariants_and_converges():
 def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     """An invariant that any four operating nodes break needs no fault."""
     broken = lambda operating: "S7: broken" if len(operating) == 4 else None  # noqa: E731
-    monkeypatch.setattr(judging, "mutually_understood", broken)
+    monkeypatch.setattr(invariants, "mutually_understood", broken)
     failed = run_seed(3)
     assert failed.problem == "S7: broken"
     smallest = shrink_seed(3, 5)
@@ -100,7 +100,7 @@ def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
     def fail(*_):
         raise AssertionError("cannot be")
 
-    monkeypatch.setattr(checker, "epoch_given_once", fail)
+    monkeypatch.setattr(invariants, "epoch_given_once", fail)
     assert run_seed(1).problem == "AssertionError: cannot be"
 
 

@@ -4,33 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from peerupgrade.core.invariants import (
-    ActingOrder,
-    epoch_given_once,
-    installed_is_recorded,
-    kept_program_fits,
-    layout_is_kept,
-    no_member_locked_out,
-    no_member_passed,
-    no_newer_record,
-    nothing_upgraded_while_frozen,
-    programs_are_healthy,
-    revision_written_once,
-    runs_as_member,
-)
+from peerupgrade.core import invariants
 from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit, Operate, PersistedState
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced
-from peerupgrade.core.messages.requests import (
-    Attach,
-    Claim,
-    Commit,
-    Exclude,
-    ReleaseHold,
-    Report,
-    SaveStep,
-    SetHold,
-)
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState, Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
@@ -52,18 +30,9 @@ from peerupgrade.sim.checks.records import RecordCheck, changes_records
 from peerupgrade.sim.checks.registrations import Registrations
 from peerupgrade.sim.checks.rollouts import RolloutCheck
 from peerupgrade.sim.checks.steps import StepCheck
+from peerupgrade.sim.machines import observed
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
-from peerupgrade.sim.machines.observed import (
-    EffectEmitted,
-    InputHandled,
-    Observed,
-    PartitionRestarted,
-    Reading,
-    Started,
-    StoreServed,
-    WritesLost,
-)
 from peerupgrade.sim.servers import SimStore
 
 _DECIDED_WITHIN_MS = 1000  # before the store executes the commit
@@ -92,7 +61,7 @@ class Checker:
     raises: int = 0
     epochs: dict[tuple[str, int], str] = field(default_factory=dict)
     commits: set[tuple[str, int, int]] = field(default_factory=set)
-    operated: dict[str, ActingOrder] = field(default_factory=dict)
+    operated: dict[str, invariants.ActingOrder] = field(default_factory=dict)
     operated_since_loss: set[str] = field(default_factory=set)
     completed: set[str] = field(default_factory=set)
     partitions_lost: bool = False
@@ -112,37 +81,37 @@ class Checker:
         """True once the store has lost writes."""
         return self.registrations.losses > 0
 
-    def observe(self, world: Kernel, what: Observed) -> None:
+    def observe(self, world: Kernel, what: observed.Observed) -> None:
         """Judge an event; the world calls this after each.
 
         Raises:
             ViolationError: an invariant does not hold.
         """
         match what:
-            case EffectEmitted(machine, Operate(version)) if version is not None:
+            case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 if not _is_replaced(world, machine, world.store.state.members.get(machine.name)):
                     self._operates(machine, version)  # else it notices as soon as it is not paused
-            case EffectEmitted(machine, Emit(EventName.UNCONFIRMED)):
+            case observed.EffectEmitted(machine, Emit(EventName.UNCONFIRMED)):
                 self._runs_unconfirmed(world, machine)
-            case InputHandled(Machine(node=NodeCore() as node) as machine) if (
+            case observed.InputHandled(Machine(node=NodeCore() as node) as machine) if (
                 node.membership.is_program_kept
                 and node.membership.is_out_of_service
                 and node.membership.operation.has_operated  # no program outlives its start here
             ):
                 self._keeps_program(world, machine)
-            case Started(machine) if machine.name in self.operated:
+            case observed.Started(machine) if machine.name in self.operated:
                 self.coverage.note("S5")
-            case StoreServed():
+            case observed.StoreServed():
                 self._store_served(world, what)
-            case WritesLost():
+            case observed.WritesLost():
                 self._writes_lost(world)
-            case Reading():
+            case observed.Reading():
                 require(self.records.read(what))
                 record = world.store.state.record
                 if record is not None and record.repartition is not None:
                     self.coverage.note("S28")
                 return
-            case PartitionRestarted():
+            case observed.PartitionRestarted():
                 self.records.writes_lost(world.data_stores)
                 self.partitions_lost = True
             case _:
@@ -167,21 +136,21 @@ class Checker:
         data = record.data if record is not None else None
         require(*self.records.problems(world.data_stores, data, reachable, lasting=lasting))
         if record is not None and lasting:
-            require(no_newer_record(record, self.records.formats(world.data_stores)))
+            require(invariants.no_newer_record(record, self.records.formats(world.data_stores)))
         if len({node.version for node in reachable}) > 1:
             self.coverage.note("S7")
 
-    def _may_matter(self, what: Observed) -> bool:
+    def _may_matter(self, what: observed.Observed) -> bool:
         """False for the many events that change nothing that `_check_moment` reads."""
         if self._exempts:
             return True  # the exemption ends by the clock
         match what:
-            case InputHandled(Machine(node=NodeCore() as node)):
+            case observed.InputHandled(Machine(node=NodeCore() as node)):
                 return self._has_changed(node)
-            case EffectEmitted(_, Emit()):
+            case observed.EffectEmitted(_, Emit()):
                 return False
-            case StoreServed(store, request, _, before):
-                touches = isinstance(request, Exclude) or changes_records(request)
+            case observed.StoreServed(store, request, _, before):
+                touches = isinstance(request, requests.Exclude) or changes_records(request)
                 return touches or store.state.record is not before
             case _:
                 return True
@@ -222,7 +191,7 @@ class Checker:
         membership, record = machine.node.membership, world.store.verified_record
         is_known = machine in self.registrations.known_machines(world)
         require(
-            runs_as_member(
+            invariants.runs_as_member(
                 machine.name,
                 (membership.config.lowest, membership.config.installed),
                 record.acting if record is not None and is_known else None,
@@ -235,7 +204,7 @@ class Checker:
         record, operated = world.store.verified_record, self.operated.get(machine.name)
         is_known = machine in self.registrations.known_machines(world)
         if is_known and operated is not None and record is not None:
-            require(kept_program_fits(machine.name, operated, record.acting_order))
+            require(invariants.kept_program_fits(machine.name, operated, record.acting_order))
             self.coverage.note("S34")
 
     # --- what the store does ----------------------------------------------------------------------
@@ -253,10 +222,10 @@ class Checker:
         if highest is not None and (acting is None or acting < highest):
             self.coverage.note("S10")
 
-    def _store_served(self, world: Kernel, served: StoreServed) -> None:
+    def _store_served(self, world: Kernel, served: observed.StoreServed) -> None:
         store, request, reply = served.store, served.request, served.reply
         is_current = store is world.store
-        if isinstance(request, Attach) and is_current:
+        if isinstance(request, requests.Attach) and is_current:
             self._attached(world, served.before)
         serves_data = store in world.data_stores
         if serves_data and (tested := self.records.observe(world.data_stores, request, reply)):
@@ -264,19 +233,24 @@ class Checker:
         self.registrations.observe(served, world.store)
         self.coverage.note_refusal(request, reply)
         match request, reply:
-            case Commit(), Done():
+            case requests.Commit(), Done():
                 self._committed(world, served, request.kind)
-            case Commit(), Conflict() if request.kind in (DecisionKind.FLOOR, DecisionKind.RAISED):
+            case requests.Commit(), Conflict() if request.kind in (
+                DecisionKind.FLOOR,
+                DecisionKind.RAISED,
+            ):
                 self.coverage.note("S1")  # something changed between the decision and its commit
-            case Commit(), Fenced():
+            case requests.Commit(), Fenced():
                 self.coverage.note("S2")
-            case Claim(token=token), Claimed(epoch=epoch):
+            case requests.Claim(token=token), Claimed(epoch=epoch):
                 self._claimed(world, store, epoch, token)
-            case SaveStep(), _ if is_current:
+            case requests.SaveStep(), _ if is_current:
                 self.steps.observe(store, request, reply)
-            case SetHold() | ReleaseHold(), _:
+            case requests.SetHold() | requests.ReleaseHold(), _:
                 self.holds.observe(store, request, reply)
-            case Report(health=Health(state=HealthState.UNHEALTHY, required=required)), Done(view):
+            case requests.Report(
+                health=Health(state=HealthState.UNHEALTHY, required=required)
+            ), Done(view):
                 if required and view.record is not None and view.record.upgrade is not None:
                     self.coverage.note("S23")
                 if view.record is not None and view.record.rollout is not None:
@@ -287,7 +261,7 @@ class Checker:
     def _claimed(self, world: Kernel, store: SimStore, epoch: int, token: str) -> None:
         assert store.state.record is not None
         generation = store.state.record.generation
-        require(epoch_given_once(self.epochs, generation, epoch, token))
+        require(invariants.epoch_given_once(self.epochs, generation, epoch, token))
         self.epochs[generation, epoch] = token
         if store is world.store:  # an abandoned primary may give higher ones
             self.steps.newest_epoch = epoch
@@ -296,11 +270,11 @@ class Checker:
             if node is not None and node.mastership.holding and node.mastership.token != token:
                 self.coverage.note("S4")  # an older master does not know yet that it lost the lock
 
-    def _committed(self, world: Kernel, served: StoreServed, kind: str) -> None:
+    def _committed(self, world: Kernel, served: observed.StoreServed, kind: str) -> None:
         store, before, record = served.store, served.before, served.store.state.record
         assert record is not None
         key = (record.generation, record.epoch, record.revision)
-        require(revision_written_once(self.commits, *key))
+        require(invariants.revision_written_once(self.commits, *key))
         self.commits.add(key)
         self.holds.committed(before, record)
         now_ms = store.now_ms(world.agenda.now_s)
@@ -333,10 +307,10 @@ class Checker:
             if before.freeze_at(now_ms - _DECIDED_WITHIN_MS) is not None:
                 self.coverage.note("S26")
                 members = store.state.members
-                require(nothing_upgraded_while_frozen(before, record, members, now_ms))
+                require(invariants.nothing_upgraded_while_frozen(before, record, members, now_ms))
 
     def _check_decision(
-        self, world: Kernel, served: StoreServed, record: ClusterRecord, kind: str
+        self, world: Kernel, served: observed.StoreServed, record: ClusterRecord, kind: str
     ) -> None:
         store, before = served.store, served.before
         match kind:
@@ -351,7 +325,9 @@ class Checker:
                 if record.withdrawn_revision > record.raised_revision:
                     self.coverage.note("S27")
             case DecisionKind.RAISED if record.acting is not None:
-                require(programs_are_healthy(record.acting, store.state.members.values()))
+                require(
+                    invariants.programs_are_healthy(record.acting, store.state.members.values())
+                )
             case DecisionKind.VERIFIED if store is world.store:  # not a primary that was replaced
                 self.holds.store_verified(world)
                 self.registrations.store_verified(world.agenda.now_s)
@@ -383,7 +359,10 @@ class Checker:
             membership = machine.node.membership  # a start that has not been admitted is unknown
             if member is None or membership.incarnation == member.incarnation:
                 running[machine.name] = membership.config.installed
-        require(no_member_passed(acting, running), no_member_locked_out(acting, stopped))
+        require(
+            invariants.no_member_passed(acting, running),
+            invariants.no_member_locked_out(acting, stopped),
+        )
 
     def _check_reported(self, world: Kernel, store: SimStore) -> None:
         """Check that the store has the installed version of each member that could report it."""
@@ -397,7 +376,7 @@ class Checker:
             if start != (member.token, member.incarnation):
                 continue
             installed = membership.config.installed
-            require(installed_is_recorded(machine.name, member.installed, installed))
+            require(invariants.installed_is_recorded(machine.name, member.installed, installed))
             if record is not None and record.acting is not None and installed < record.acting:
                 self.coverage.note("S22")
 
@@ -420,7 +399,7 @@ class Checker:
             if member is None or membership is None or membership.incarnation != member.incarnation:
                 continue
             if member.membership is MembershipState.SERVING:
-                require(layout_is_kept(record, membership.persisted_state.record))
+                require(invariants.layout_is_kept(record, membership.persisted_state.record))
         if record.layout:
             self.coverage.note("S29")
         if record.layouts != world.layouts or self.records.disputed:  # everyone has lost it

@@ -8,25 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from peerupgrade.core.invariants import (
-    ActingOrder,
-    OperatingNode,
-    acting_never_falls,
-    acting_not_above_installed,
-    completed_once,
-    completion_is_true,
-    drained_before_install,
-    excluded_never_operates,
-    mutually_understood,
-    no_raise_while_held,
-    no_raise_while_rollout_holds,
-    node_never_falls_back,
-    operates_within_supported,
-    persisted_before_operating,
-    protocol_understood,
-    provisional_understood,
-    step_ran_once,
-)
+from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
@@ -51,9 +33,9 @@ def require(*problems: str | None) -> None:
 
 def check_moment(
     record: ClusterRecord | None,
-    everyone: Sequence[OperatingNode],
-    reachable: Sequence[OperatingNode],
-    reported: Sequence[OperatingNode],
+    everyone: Sequence[invariants.OperatingNode],
+    reachable: Sequence[invariants.OperatingNode],
+    reported: Sequence[invariants.OperatingNode],
     excluded: Collection[tuple[str, int]],
 ) -> None:
     """Check what must hold at any moment.
@@ -66,12 +48,12 @@ def check_moment(
         excluded: token and incarnation of every start that was excluded.
     """
     require(
-        acting_not_above_installed(record, reported),
-        provisional_understood(reported),
-        operates_within_supported(everyone),
-        mutually_understood(reported),
-        protocol_understood(reachable),
-        excluded_never_operates(excluded, everyone),
+        invariants.acting_not_above_installed(record, reported),
+        invariants.provisional_understood(reported),
+        invariants.operates_within_supported(everyone),
+        invariants.mutually_understood(reported),
+        invariants.protocol_understood(reachable),
+        invariants.excluded_never_operates(excluded, everyone),
     )
 
 
@@ -79,10 +61,10 @@ def check_operating(
     node_id: str,
     version: Version,
     disk: PersistedState,
-    known: ActingOrder | None,
+    known: invariants.ActingOrder | None,
     *,
     store_lost: bool,
-) -> ActingOrder:
+) -> invariants.ActingOrder:
     """Check the version at which a node begins to operate.
 
     Args:
@@ -98,8 +80,8 @@ def check_operating(
     record = disk.record
     reached = (record.downgrades if record is not None else 0, version.key)
     require(
-        node_never_falls_back(node_id, known, reached, store_lost=store_lost),
-        persisted_before_operating(node_id, version, record),
+        invariants.node_never_falls_back(node_id, known, reached, store_lost=store_lost),
+        invariants.persisted_before_operating(node_id, version, record),
     )
     return reached
 
@@ -108,9 +90,9 @@ def check_commit(before: ClusterRecord | None, record: ClusterRecord, *, held: b
     """Check a committed record; `held`: a hold was acknowledged and is still in force."""
     was = before.acting if before is not None else None
     require(
-        acting_never_falls(before, record),
-        no_raise_while_held(held, was, record.acting),
-        no_raise_while_rollout_holds(before, record.acting),
+        invariants.acting_never_falls(before, record),
+        invariants.no_raise_while_held(held, was, record.acting),
+        invariants.no_raise_while_rollout_holds(before, record.acting),
     )
 
 
@@ -131,9 +113,9 @@ def check_turn_step(
         member: the node's registration, if the store is verified and has it.
         operates: whether the node operates.
     """
-    require(step_ran_once(node_id, ended, progress))
+    require(invariants.step_ran_once(node_id, ended, progress))
     if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
-        require(drained_before_install(node_id, member, operates=operates))
+        require(invariants.drained_before_install(node_id, member, operates=operates))
 
 
 def check_completion(
@@ -145,6 +127,6 @@ def check_completion(
     store_lost: bool,
 ) -> None:
     """Check that an upgrade is complete when the record says so, and that it says so once."""
-    require(completion_is_true(record, members))
+    require(invariants.completion_is_true(record, members))
     if not store_lost:
-        require(completed_once(completed, completion))
+        require(invariants.completed_once(completed, completion))

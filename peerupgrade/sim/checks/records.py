@@ -5,14 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from peerupgrade.core.invariants import (
-    OperatingNode,
-    converted_once,
-    newest_is_read,
-    no_older_record,
-    no_write_lost,
-    records_readable,
-)
+from peerupgrade.core import invariants
 from peerupgrade.core.messages.replies import NoShare, Reply, Share, Stale, Written
 from peerupgrade.core.messages.requests import Convert, Put, Request, Resolve, StoredRecord, Write
 from peerupgrade.core.model.schemes import parse_version
@@ -83,7 +76,7 @@ class RecordCheck:
         losses, number = reading.began
         if losses != self.losses or self.disputed:
             return None
-        return newest_is_read(reading.key, reading.found, written[number - 1 :])
+        return invariants.newest_is_read(reading.key, reading.found, written[number - 1 :])
 
     def formats(self, stores: Sequence[SimStore]) -> set[Version]:
         """Return the formats of all records."""
@@ -93,7 +86,7 @@ class RecordCheck:
         self,
         stores: Sequence[SimStore],
         data: Version | None,
-        operating: Sequence[OperatingNode],
+        operating: Sequence[invariants.OperatingNode],
         *,
         lasting: bool,
     ) -> Iterator[str | None]:
@@ -108,17 +101,19 @@ class RecordCheck:
         found = _records(stores)
         formats = self.formats(stores)
         if lasting:
-            yield no_older_record(data, formats)
-            yield records_readable(formats, operating)
+            yield invariants.no_older_record(data, formats)
+            yield invariants.records_readable(formats, operating)
         for key in self.newest.keys() - found.keys():
-            yield no_write_lost(key, None, self.newest[key])
+            yield invariants.no_write_lost(key, None, self.newest[key])
         for key, record in found.items():
             if self.judged.get(key) is record:
                 continue
             self.judged[key] = record
             _, *steps = record.payload.decode().split()
-            yield converted_once(key, list(map(parse_version, steps)), parse_version(record.format))
-            yield no_write_lost(key, _number(record), self.newest.get(key))
+            yield invariants.converted_once(
+                key, list(map(parse_version, steps)), parse_version(record.format)
+            )
+            yield invariants.no_write_lost(key, _number(record), self.newest.get(key))
 
 
 def _records(stores: Sequence[SimStore]) -> Mapping[str, StoredRecord]:

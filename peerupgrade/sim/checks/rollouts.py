@@ -4,15 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from peerupgrade.core.invariants import (
-    all_have_prepared,
-    has_no_newer_version,
-    has_previous_version,
-    older_version_is_safe,
-    only_healthy_upgraded,
-    task_has_run,
-    within_budget,
-)
+from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Operate
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Exclude, ReturnSlot, SlotOutcome
@@ -22,18 +14,9 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.members import parse_id
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import check_turn_step, require
+from peerupgrade.sim.machines import observed
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
-from peerupgrade.sim.machines.observed import (
-    EffectEmitted,
-    Observed,
-    Started,
-    StepBegins,
-    StepRan,
-    StoreServed,
-    TakenDown,
-    WritesLost,
-)
 from peerupgrade.sim.orchestrator import BUDGET
 from peerupgrade.sim.servers import SimStore
 
@@ -61,33 +44,33 @@ class RolloutCheck:
     had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
     has_lost_slots: bool = False
 
-    def observe(self, world: Kernel, what: Observed) -> None:
+    def observe(self, world: Kernel, what: observed.Observed) -> None:
         """Check an event."""
         match what:
-            case EffectEmitted(machine, Operate(version)) if version is not None:
+            case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 self.down.discard(machine.name)
-            case EffectEmitted(machine, Operate()) if self._is_taken_down(world, machine):
+            case observed.EffectEmitted(machine, Operate()) if self._is_taken_down(world, machine):
                 self._take_down(machine)
-            case TakenDown(machine) if _is_member(world, machine):
+            case observed.TakenDown(machine) if _is_member(world, machine):
                 self._take_down(machine)
-            case StepBegins(machine, order):
+            case observed.StepBegins(machine, order):
                 self._step_begins(world, machine, order.progress)
-            case StepRan(machine, order) if order.progress.step is TurnStep.PREPARE:
+            case observed.StepRan(machine, order) if order.progress.step is TurnStep.PREPARE:
                 self.ready[machine.name] = order.progress.turn
                 self.coverage.note("S25")
-            case StepRan(machine, order):
+            case observed.StepRan(machine, order):
                 self._task_ran(machine, order.progress)
                 ran = self.ran.setdefault(machine.place, set())
                 ran.add((order.progress.turn, order.progress.step, order.progress.attempt))
-            case Started(machine) if not machine.disk.token:
+            case observed.Started(machine) if not machine.disk.token:
                 self.ran.pop(machine.place, None)
-            case Started(machine) if machine.disk.turn_progress is not None:
+            case observed.Started(machine) if machine.disk.turn_progress is not None:
                 self._task_ran(machine, machine.disk.turn_progress)  # restarted by hand
-            case StoreServed(
+            case observed.StoreServed(
                 _, ReturnSlot(id=name, outcome=SlotOutcome.GONE) | Exclude(id=name), Done()
             ):
                 self.down.discard(name)
-            case WritesLost() if _forgets_slots(world):
+            case observed.WritesLost() if _forgets_slots(world):
                 self.down &= set(world.store.state.slots)
                 self.has_lost_slots = True
             case _:
@@ -111,7 +94,7 @@ class RolloutCheck:
 
     def _take_down(self, machine: Machine) -> None:
         self.down.add(machine.name)
-        require(within_budget(self.down, BUDGET))
+        require(invariants.within_budget(self.down, BUDGET))
 
     def _step_begins(self, world: Kernel, machine: Machine, progress: TurnProgress) -> None:
         assert machine.node is not None
@@ -149,13 +132,13 @@ class RolloutCheck:
                 self.coverage.note("S32")
                 ran_in = self.ran_task.get(name, "0.0")
                 has_run = parse_id(ran_in) > parse_id(rollout.id)
-                require(task_has_run(name, rollout, has_run=has_run))
+                require(invariants.task_has_run(name, rollout, has_run=has_run))
         if record is None or record.acting is None or rollout.aborted:
             return
         if rollout.downgrade and rollout.version >= record.acting:
             for name in members.keys() - set(rollout.skipped):
                 self.coverage.note("S33")
-                require(has_no_newer_version(rollout, members[name]))
+                require(invariants.has_no_newer_version(rollout, members[name]))
         if not rollout.rollback:
             return
         for machine in world.machines.values():
@@ -166,7 +149,9 @@ class RolloutCheck:
             if had >= record.acting:  # else a member has restored a raise that the store had lost
                 self.coverage.note("S30")
                 readable = not machine.is_spoiled
-                require(has_previous_version(machine.name, had, member, is_readable=readable))
+                require(
+                    invariants.has_previous_version(machine.name, had, member, is_readable=readable)
+                )
 
     def turns_given(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
         """Check the turns that a rollout has just given."""
@@ -179,10 +164,10 @@ class RolloutCheck:
         ready = {name for name, turn in self.ready.items() if parse_id(turn) > parse_id(rollout.id)}
         for turn in given:
             if rollout.downgrade:
-                require(older_version_is_safe(record, turn))
+                require(invariants.older_version_is_safe(record, turn))
             if not world.config.gossip_s:  # with gossip, silent members are not waited for
-                require(all_have_prepared(rollout, turn, members, ready))
-            require(only_healthy_upgraded(rollout, turn, members, upgraded))
+                require(invariants.all_have_prepared(rollout, turn, members, ready))
+            require(invariants.only_healthy_upgraded(rollout, turn, members, upgraded))
 
 
 def _is_member(world: Kernel, machine: Machine) -> bool:

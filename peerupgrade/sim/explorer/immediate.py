@@ -8,15 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews, RecordChanged
-from peerupgrade.core.messages.requests import (
-    Claim,
-    Commit,
-    ReadRecord,
-    ReadSnapshot,
-    Report,
-    Request,
-)
 from peerupgrade.core.store import StoreState
 from peerupgrade.sim.explorer.host import Host, StageEvent
 
@@ -52,16 +45,20 @@ def _allows_switch(host: Host) -> bool:
     return saved is None or saving.record.acting != saved.acting
 
 
-def _is_immediate_request(request: Request, kinds: AbstractSet[str], store: StoreState) -> bool:
-    if type(request).__name__ in kinds or (isinstance(request, Commit) and request.kind in kinds):
+def _is_immediate_request(
+    request: requests.Request, kinds: AbstractSet[str], store: StoreState
+) -> bool:
+    if type(request).__name__ in kinds or (
+        isinstance(request, requests.Commit) and request.kind in kinds
+    ):
         return True
     return "read" in kinds and _changes_nothing(request, store)
 
 
-def _changes_nothing(request: Request, store: StoreState) -> bool:
+def _changes_nothing(request: requests.Request, store: StoreState) -> bool:
     """True if the request changes nothing in the store that another node looks at."""
-    if not isinstance(request, Report):
-        return isinstance(request, ReadRecord | ReadSnapshot | Claim)
+    if not isinstance(request, requests.Report):
+        return isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Claim)
     member = store.members.get(request.id)
     if member is None or member.incarnation != request.incarnation:
         return True

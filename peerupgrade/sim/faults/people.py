@@ -17,15 +17,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.repartition import ChangePartitions
-from peerupgrade.core.rollout.commands import (
-    AbortRollout,
-    PauseRollout,
-    ResumeRollout,
-    RetryNode,
-    SkipNode,
-    StartRollout,
-    StartTask,
-)
+from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.sim.faults.hand import Hand, on_a_machine
 from peerupgrade.sim.faults.nodes import arm_at
@@ -268,10 +260,10 @@ def roll_out(hand: Hand) -> bool:
     newer = [one for one in world.versions if record and record.acting and one > record.acting]
     drawn = hand.rng.random() if record and record.acting else 1.0
     if record and record.acting and drawn < _BACK:
-        back = hand.rng.choice((StartRollout, StartDowngrade))
+        back = hand.rng.choice((commands.StartRollout, StartDowngrade))
         return world.command(back(record.acting, "operator", strategy=_carefully(hand)))
     if drawn < _BACK + _TASKS:
-        return world.command(StartTask("restart", "operator", strategy=_carefully(hand)))
+        return world.command(commands.StartTask("restart", "operator", strategy=_carefully(hand)))
     strategy = Strategy(
         BUDGET,
         canary=hand.rng.choice((0, 0, 1)),
@@ -286,7 +278,7 @@ def roll_out(hand: Hand) -> bool:
     )
     first = bool(world.config.prepares) and hand.rng.random() < _TRIES_FIRST
     started = bool(newer) and world.command(
-        StartRollout(newer[0], "operator", strategy=strategy, prepare_only=first)
+        commands.StartRollout(newer[0], "operator", strategy=strategy, prepare_only=first)
     )
     if started and hand.rng.random() < _ARMED:
         arm_at(hand, hand.rng.choice(_ROLLOUT_POINTS))
@@ -303,7 +295,7 @@ def _doubt(hand: Hand, looks: int) -> None:
     """Look at the provisional behaviour for a while, and perhaps take it back."""
     record = hand.world.store.state.record
     if record is not None and record.probation is not None and hand.rng.random() < _REGRETS:
-        stop = AbortRollout("operator", "errors", rollback=True)
+        stop = commands.AbortRollout("operator", "errors", rollback=True)
         if hand.rng.random() < _HURRIES or not hand.world.command(stop):
             pause_rollout(hand)
     elif looks:
@@ -348,9 +340,9 @@ def roll_out_spoiled(hand: Hand, asks: int = _ASKS) -> bool:
 
 def pause_rollout(hand: Hand) -> bool:
     """Pause the rollout for a while."""
-    paused = hand.world.command(PauseRollout("operator", "looking"))
+    paused = hand.world.command(commands.PauseRollout("operator", "looking"))
     if paused:
-        hand.later(0.5, 5.0, partial(hand.world.command, ResumeRollout("operator")))
+        hand.later(0.5, 5.0, partial(hand.world.command, commands.ResumeRollout("operator")))
     return paused
 
 
@@ -362,16 +354,18 @@ def retry_or_skip(hand: Hand) -> bool:
     names = [turn.node for turn in record.rollout.turns] or sorted(world.store.state.members)
     name = hand.rng.choice(names) if names else ""
     again = hand.rng.random() < 0.6
-    left_out = SkipNode(name, "operator", now=_hurries(hand))
-    return world.command(RetryNode(name, "operator") if again else left_out)
+    left_out = commands.SkipNode(name, "operator", now=_hurries(hand))
+    return world.command(commands.RetryNode(name, "operator") if again else left_out)
 
 
 def abort_rollout(hand: Hand, *, rollback: bool) -> bool:
     """Abort the rollout, and perhaps contradict that later, even after its end."""
-    other = AbortRollout("operator", rollback=hand.rng.random() < 0.5, now=_hurries(hand))
+    other = commands.AbortRollout("operator", rollback=hand.rng.random() < 0.5, now=_hurries(hand))
     if hand.rng.random() < _CONTRADICTS:
         hand.later(0.0, 8.0, partial(hand.world.command, other))
-    return hand.world.command(AbortRollout("operator", rollback=rollback, now=_hurries(hand)))
+    return hand.world.command(
+        commands.AbortRollout("operator", rollback=rollback, now=_hurries(hand))
+    )
 
 
 def _hurries(hand: Hand) -> bool:

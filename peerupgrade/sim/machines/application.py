@@ -17,18 +17,10 @@ from random import Random
 
 from msgspec.structs import replace
 
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import ConvertRecords, Drain
 from peerupgrade.core.messages.inputs import Drained, ObservedLatency, RecordsConverted
 from peerupgrade.core.messages.replies import Fetched, Reply
-from peerupgrade.core.messages.requests import (
-    Conversion,
-    Delete,
-    Fetch,
-    Origin,
-    Put,
-    StoredRecord,
-    Write,
-)
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
@@ -79,11 +71,11 @@ class SimApplication:
         send = partial(self._send, machine, origin, behaviour)
         self.world.act_later(machine, self.rng.uniform(*_WORK_S), send)
 
-    def _send(self, machine: Machine, origin: Origin, behaviour: Behaviour) -> None:
+    def _send(self, machine: Machine, origin: requests.Origin, behaviour: Behaviour) -> None:
         self.written += 1
         version = behaviour.version
         key = f"k{self.rng.randrange(_KEYS) % self.keys}"
-        put = Put(key, str(version), f"{self.written} {version}".encode())
+        put = requests.Put(key, str(version), f"{self.written} {version}".encode())
         operations = machine.operations
 
         def answered(_: Reply) -> None:
@@ -93,7 +85,7 @@ class SimApplication:
             """Write only if the record has not changed since it was read."""
             stored = found.records[0] if isinstance(found, Fetched) else None
             expected = replace(put, expect=stored.stamp if stored is not None else 0)
-            self.network.request(machine, Write(origin, COLLECTION, (expected,)), answered)
+            self.network.request(machine, requests.Write(origin, COLLECTION, (expected,)), answered)
 
         draw = self.varied.random() if self.varied is not None else 1.0
         if draw < _READS:
@@ -101,8 +93,8 @@ class SimApplication:
         elif draw < _COMPARES:
             self._read(machine, key, write_to)
         else:
-            change = Delete(key) if draw < _DELETES else put
-            self.network.request(machine, Write(origin, COLLECTION, (change,)), answered)
+            change = requests.Delete(key) if draw < _DELETES else put
+            self.network.request(machine, requests.Write(origin, COLLECTION, (change,)), answered)
 
     def _read(self, machine: Machine, key: str, then: Callable[[Reply], None]) -> None:
         reading, was_protected = Reading(key), self._is_protected(machine)
@@ -116,7 +108,7 @@ class SimApplication:
             then(reply)
 
         self.world.observe(self.world, reading)
-        self.network.request(machine, Fetch(COLLECTION, (key,)), answered)
+        self.network.request(machine, requests.Fetch(COLLECTION, (key,)), answered)
 
     def _is_protected(self, machine: Machine) -> bool:
         """True unless the node was excluded, or uses a primary that was replaced."""
@@ -152,11 +144,11 @@ class SimApplication:
 
 
 def _converted(
-    world: Kernel, key: str, record: StoredRecord, target: str, *, fails: bool
-) -> Conversion:
+    world: Kernel, key: str, record: requests.StoredRecord, target: str, *, fails: bool
+) -> requests.Conversion:
     if fails:
-        return Conversion(key, record.format, record.stamp, error="the codec failed")
+        return requests.Conversion(key, record.format, record.stamp, error="the codec failed")
     versions = world.config.versions
     steps = versions[versions.index(record.format) + 1 : versions.index(target) + 1]
     payload = " ".join([record.payload.decode(), *steps]).encode()
-    return Conversion(key, record.format, record.stamp, payload)
+    return requests.Conversion(key, record.format, record.stamp, payload)

@@ -15,40 +15,8 @@ from random import Random
 
 from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.health import Probing, Supervision
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    ConvertRecords,
-    Effect,
-    Persist,
-    Requester,
-    RunSteps,
-    RunTurnStep,
-    Switch,
-)
-from peerupgrade.core.messages.inputs import (
-    Input,
-    InstalledChanged,
-    LockReplied,
-    ObservedLatency,
-    PersistFailed,
-    RecordsConverted,
-    StepOutcome,
-    StepsFailed,
-    StoreReplied,
-    SwitchFailed,
-    TurnStepEnded,
-)
+from peerupgrade.core.messages import effects, inputs, replies
 from peerupgrade.core.messages.locks import LockReply
-from peerupgrade.core.messages.replies import (
-    Admitted,
-    Done,
-    Failed,
-    NotMember,
-    Refused,
-    Reply,
-    View,
-)
 from peerupgrade.core.messages.requests import Conversion, ReleaseHold, Request, SetHold
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.partitions import Layout, Place
@@ -174,11 +142,13 @@ class Kernel(ABC):
         """Start the process with the installed version."""
 
     @abstractmethod
-    def perform(self, machine: Machine, effect: Effect) -> None:
+    def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Carry out one effect of a node."""
 
     @abstractmethod
-    def execute(self, request: Request, sender: str, store: SimStore | None = None) -> Reply:
+    def execute(
+        self, request: Request, sender: str, store: SimStore | None = None
+    ) -> replies.Reply:
         """Let a store execute a request, and publish what follows from it."""
 
     def lowest_supported(self, version: int) -> Version:
@@ -209,7 +179,9 @@ class Kernel(ABC):
     def reload(self, machine: Machine) -> None:
         """Let an agent read the installed version again (SIGHUP)."""
         version = machine.version
-        self.feed(machine, InstalledChanged(self.versions[version], self.lowest_supported(version)))
+        self.feed(
+            machine, inputs.InstalledChanged(self.versions[version], self.lowest_supported(version))
+        )
 
     def pause(self, machine: Machine, duration_s: float) -> None:
         """Pause the process (SIGSTOP) for a while."""
@@ -281,7 +253,7 @@ class Kernel(ABC):
         """
         machine.answers_due = _REPORT_ANSWERS
 
-    def feed(self, machine: Machine, event: Input) -> None:
+    def feed(self, machine: Machine, event: inputs.Input) -> None:
         """Give a node one input, and perform its effects."""
         node, life = machine.node, machine.life
         if node is None:
@@ -290,28 +262,28 @@ class Kernel(ABC):
             machine.backlog.append(partial(self.feed, machine, event))
             return
         self._count_answer(machine, event)
-        effects = node.handle(self.clock_s(machine), event)
+        asked = node.handle(self.clock_s(machine), event)
         if self.tracing:
             self.log(f"{machine.name} <- {event}")
-        for effect in effects:
+        for effect in asked:
             if machine.life != life:
                 break  # it died in between
             self._carry_out(machine, effect)
         self.observe(self, InputHandled(machine))
 
-    def _count_answer(self, machine: Machine, event: Input) -> None:
-        failed = isinstance(event, StoreReplied) and isinstance(event.reply, Failed)
-        if isinstance(event, InstalledChanged) or (machine.answers_due and failed):
+    def _count_answer(self, machine: Machine, event: inputs.Input) -> None:
+        failed = isinstance(event, inputs.StoreReplied) and isinstance(event.reply, replies.Failed)
+        if isinstance(event, inputs.InstalledChanged) or (machine.answers_due and failed):
             self.expect_report(machine)
         elif machine.answers_due and _is_answer(event):
             machine.answers_due -= 1
             machine.older_unreported = machine.older_unreported and machine.answers_due > 0
 
-    def feed_later(self, machine: Machine, delay_s: float, event: Input) -> None:
+    def feed_later(self, machine: Machine, delay_s: float, event: inputs.Input) -> None:
         """Feed an input after a delay, if the process still lives."""
         self.if_alive_after(machine, delay_s, partial(self.feed, machine, event))
 
-    def feed_result(self, machine: Machine, effect: Effect, result: Input) -> None:
+    def feed_result(self, machine: Machine, effect: effects.Effect, result: inputs.Input) -> None:
         """Feed the result of an effect; there is a crash point just before."""
         if self.traps:
             trap = self._spring_trap("after", machine, effect)
@@ -321,12 +293,12 @@ class Kernel(ABC):
             self.feed(machine, result)
 
     def feed_result_later(
-        self, machine: Machine, delay_s: float, effect: Effect, result: Input
+        self, machine: Machine, delay_s: float, effect: effects.Effect, result: inputs.Input
     ) -> None:
         """Feed the result of an effect after a delay."""
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
-    def _spring_trap(self, when: str, machine: Machine, effect: Effect) -> Trap | None:
+    def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:
         """Spring the trap at a crash point, if one is set there."""
         name = deed(effect)
         trap = self.traps.pop(f"{when} {name}", None) if name else None
@@ -357,7 +329,7 @@ class Kernel(ABC):
         if machine.node is None and machine in self.machines.values():
             self.start(machine)
 
-    def _carry_out(self, machine: Machine, effect: Effect) -> None:
+    def _carry_out(self, machine: Machine, effect: effects.Effect) -> None:
         if self.traps:
             trap = self._spring_trap("before", machine, effect)
             if trap is not None and trap.action == "fail":
@@ -384,39 +356,42 @@ class Kernel(ABC):
             self.log(line)
 
 
-def _is_answer(event: Input) -> bool:
+def _is_answer(event: inputs.Input) -> bool:
     """True if a verified store has executed a request of the node's membership."""
-    if not isinstance(event, StoreReplied) or event.requester is not Requester.MEMBERSHIP:
+    if (
+        not isinstance(event, inputs.StoreReplied)
+        or event.requester is not effects.Requester.MEMBERSHIP
+    ):
         return False
     match event.reply:
-        case View() as view:
+        case replies.View() as view:
             return view.verified
-        case Admitted() | Done() | Refused() | NotMember():
+        case replies.Admitted() | replies.Done() | replies.Refused() | replies.NotMember():
             return event.reply.view.verified
         case _:
             return False
 
 
-def _failure(effect: Effect) -> Input:
+def _failure(effect: effects.Effect) -> inputs.Input:
     """Return the input that reports the failure of an effect."""
     match effect:
-        case CallStore(requester=part, call=call):
-            return StoreReplied(part, call, Failed("the connection broke"), 0.0)
-        case CallLock(server=server, round=round_):
-            return LockReplied(server, round_, LockReply(granted=False, answered=False))
-        case Persist():
-            return PersistFailed("the disk failed")
-        case Switch(attempt=attempt):
-            return SwitchFailed(attempt, "the callback broke")
-        case RunSteps(job, epoch):
-            return StepsFailed(job, epoch, "the step broke")
-        case RunTurnStep(order):
-            return TurnStepEnded(order, StepOutcome.FAILED, "the step broke")
-        case ConvertRecords(call=call, records=records):
+        case effects.CallStore(requester=part, call=call):
+            return inputs.StoreReplied(part, call, replies.Failed("the connection broke"), 0.0)
+        case effects.CallLock(server=server, round=round_):
+            return inputs.LockReplied(server, round_, LockReply(granted=False, answered=False))
+        case effects.Persist():
+            return inputs.PersistFailed("the disk failed")
+        case effects.Switch(attempt=attempt):
+            return inputs.SwitchFailed(attempt, "the callback broke")
+        case effects.RunSteps(job, epoch):
+            return inputs.StepsFailed(job, epoch, "the step broke")
+        case effects.RunTurnStep(order):
+            return inputs.TurnStepEnded(order, inputs.StepOutcome.FAILED, "the step broke")
+        case effects.ConvertRecords(call=call, records=records):
             broken = [
                 Conversion(key, one.format, one.stamp, error="the codec broke")
                 for key, one in records
             ]
-            return RecordsConverted(call, tuple(broken), 0.0, ObservedLatency())
+            return inputs.RecordsConverted(call, tuple(broken), 0.0, inputs.ObservedLatency())
         case _:
             raise AssertionError(f"{effect} cannot fail")

@@ -9,22 +9,8 @@ from random import Random
 from typing import TypeVar
 
 from peerupgrade.core.data.servers import dialogue, latest_placing
-from peerupgrade.core.messages.broadcasts import (
-    Broadcast,
-    FloorAcknowledged,
-    MemberNews,
-    MemberReplaced,
-    RecordChanged,
-    Subscribed,
-)
+from peerupgrade.core.messages import broadcasts, inputs
 from peerupgrade.core.messages.effects import CallLock, CallStore, SendPacket
-from peerupgrade.core.messages.inputs import (
-    BroadcastReceived,
-    LockReplied,
-    MemberNewsReceived,
-    PacketReceived,
-    StoreReplied,
-)
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed, Reply, SnapshotRead, View
 from peerupgrade.core.messages.requests import Request
@@ -78,7 +64,7 @@ class Network:
         asked_s = self.world.clock_s(machine)
 
         def answered(reply: Reply) -> None:
-            result = StoreReplied(call.requester, call.call, reply, asked_s)
+            result = inputs.StoreReplied(call.requester, call.call, reply, asked_s)
             self.world.feed_result(machine, call, result)
 
         self.request(machine, call.request, answered)
@@ -148,7 +134,9 @@ class Network:
         server: SimStore | SimLockServer = store or self.world.locks[call.server - 1]
 
         def answered(reply: LockReply) -> None:
-            self.world.feed_result(machine, call, LockReplied(call.server, call.round, reply))
+            self.world.feed_result(
+                machine, call, inputs.LockReplied(call.server, call.round, reply)
+            )
 
         answer = _once(machine, answered)
 
@@ -197,7 +185,7 @@ class Network:
         def arrive() -> None:
             receiver = self.world.machines.get(place)
             if receiver is not None and not receiver.link.deaf:
-                self.world.feed(receiver, PacketReceived(effect.packet))
+                self.world.feed(receiver, inputs.PacketReceived(effect.packet))
 
         self.world.agenda.after(self.delay(machine), arrive)
         if self.duplication and self.rng.random() < self.duplication:
@@ -205,7 +193,7 @@ class Network:
 
     # --- pub/sub ----------------------------------------------------------------------------------
 
-    def send_to_master(self, machine: Machine, news: FloorAcknowledged) -> None:
+    def send_to_master(self, machine: Machine, news: broadcasts.FloorAcknowledged) -> None:
         """Send a node's own message on the members' channel."""
         store = self._store_of(machine)
 
@@ -215,21 +203,21 @@ class Network:
 
         self._send(machine, arrive, arrive)
 
-    def publish(self, messages: Sequence[Broadcast], store: SimStore) -> None:
+    def publish(self, messages: Sequence[broadcasts.Broadcast], store: SimStore) -> None:
         """Send messages to every subscriber of a server."""
         for message in messages:
-            members = isinstance(message, MemberNews)
+            members = isinstance(message, broadcasts.MemberNews)
             for machine in self.world.machines.values():
                 link = machine.link
                 if machine.node is None or (members and not machine.watching):
                     continue
-                if isinstance(message, MemberReplaced) and message.id != machine.name:
+                if isinstance(message, broadcasts.MemberReplaced) and message.id != machine.name:
                     continue
                 if link.bus_cut or link.answers_cut or self._store_of(machine) is not store:
                     continue
                 self._deliver(machine, message)
 
-    def _deliver(self, machine: Machine, message: Broadcast) -> None:
+    def _deliver(self, machine: Machine, message: broadcasts.Broadcast) -> None:
         now_s, link = self.world.agenda.now_s, machine.link
         arrives_s = now_s + self.delay(machine)
         if link.bus_reorders:
@@ -237,22 +225,24 @@ class Network:
         else:
             arrives_s = max(link.bus_free_s, arrives_s)
             link.bus_free_s = arrives_s
-        if isinstance(message, MemberNews) and not link.bus_reorders:
+        if isinstance(message, broadcasts.MemberNews) and not link.bus_reorders:
             link.news.append(message)
             arrive = partial(self._deliver_news, machine)
             self.world.if_alive_after(machine, arrives_s - now_s, arrive)
             return
-        if isinstance(message, RecordChanged):
+        if isinstance(message, broadcasts.RecordChanged):
             learn = partial(self._learn, machine, message.record)
             self.world.act_later(machine, arrives_s - now_s, learn)
-        event = BroadcastReceived(message, on_members_channel=isinstance(message, MemberNews))
+        event = inputs.BroadcastReceived(
+            message, on_members_channel=isinstance(message, broadcasts.MemberNews)
+        )
         self.world.feed_later(machine, arrives_s - now_s, event)
 
     def _deliver_news(self, machine: Machine) -> None:
         """Deliver all news of members that are on their way, as a busy node reads them."""
         news, machine.link.news = machine.link.news, []
         if news:
-            self.world.feed(machine, MemberNewsReceived(tuple(news)))
+            self.world.feed(machine, inputs.MemberNewsReceived(tuple(news)))
 
     def subscribe(self, machine: Machine, *, members: bool) -> None:
         """Subscribe a machine, and retry until that succeeds."""
@@ -266,7 +256,10 @@ class Network:
                 return
             if members:
                 link.news.clear()
-            self.world.feed(machine, BroadcastReceived(Subscribed(), on_members_channel=members))
+            self.world.feed(
+                machine,
+                inputs.BroadcastReceived(broadcasts.Subscribed(), on_members_channel=members),
+            )
 
         self.world.agenda.after(self.delay(machine), connected)
 
