@@ -50,7 +50,7 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.sim.agenda import Agenda
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 _DELAY_S = (0.0002, 0.001)
 _TTL_S = 3.0
@@ -120,7 +120,7 @@ class Assembly:
             next_s = self.agenda.now_s + _DELAY_S[1]
             if next_s > until_s:
                 raise RuntimeError(f"not reached within {within_s} virtual seconds")
-            while self.agenda.step(next_s):
+            while self.agenda.run_next(next_s):
                 pass
 
     # --- nodes ------------------------------------------------------------------------------------

@@ -25,7 +25,7 @@ class Agenda:
         """Plan an action after a delay."""
         self.at(self.now_s + delay_s, action)
 
-    def step(self, until_s: float) -> bool:
+    def run_next(self, until_s: float) -> bool:
         """Run the next action that is due by `until_s`; False if there is none."""
         if not self._heap or self._heap[0][0] > until_s:
             self.now_s = max(self.now_s, until_s)

@@ -12,7 +12,7 @@ from multiprocessing import get_context
 from peerupgrade.sim.checks.coverage import INVARIANTS
 from peerupgrade.sim.crashpoints import CRASH_POINTS
 from peerupgrade.sim.faults import FAULTS
-from peerupgrade.sim.run import SeedResult, run_seed
+from peerupgrade.sim.seed_run import SeedResult, run_seed
 
 _AHEAD = 8  # seeds for each process; an interruption has to wait only for those that run
 _POLL_S = 0.2

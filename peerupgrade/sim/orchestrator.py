@@ -15,9 +15,9 @@ from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.observed import TakenDown
 
 BUDGET = 1
-_STEP_S = (0.2, 0.6)
+_ACTION_S = (0.2, 0.6)
 _STOP_S = 1.5
-_DEATHS = 0.05  # probability that the script dies, at each step
+_DEATHS = 0.05  # probability that the script dies, at each action
 _LOST_ANSWERS = 0.2
 
 
@@ -40,7 +40,7 @@ class Orchestrator:
     def _later(self, action: Callable[[], None]) -> None:
         if self.rng.random() < _DEATHS:
             self.alive = False
-        self.world.agenda.after(self.rng.uniform(*_STEP_S), lambda: self._continue(action))
+        self.world.agenda.after(self.rng.uniform(*_ACTION_S), lambda: self._continue(action))
 
     def _continue(self, action: Callable[[], None]) -> None:
         if self.alive:

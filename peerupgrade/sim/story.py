@@ -23,14 +23,14 @@ def of_effect(name: str, effect: Operate | Emit) -> str:
 def outcome(request: requests.Request, reply: Reply) -> str:
     """Describe the result of a request, to follow the sender's name; "" if it is no news."""
     match request, reply:
-        case requests.Commit(kind=step), Done(view=view) if view.record is not None:
+        case requests.Commit(kind=kind), Done(view=view) if view.record is not None:
             record = view.record
             return (
-                f"commits {step!r}: acting {record.acting}, floor {record.floor}, data"
+                f"commits {kind!r}: acting {record.acting}, floor {record.floor}, data"
                 f" {record.data} (revision {record.revision}, epoch {record.epoch})"
             )
-        case requests.Commit(kind=step), _:
-            return f"may not commit {step!r}: {type(reply).__name__.lower()}"
+        case requests.Commit(kind=kind), _:
+            return f"may not commit {kind!r}: {type(reply).__name__.lower()}"
         case _, Refused(rule=rule):
             return f"is refused {type(request).__name__.lower()}: {rule}"
         case requests.SaveStep(phase=phase, version=version, done=done, total=total), _:

@@ -23,15 +23,15 @@ from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
 from peerupgrade.sim.machines.application import COLLECTION, SimApplication, formats
+from peerupgrade.sim.machines.hook_runner import HookRunner, registered
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import GuardedOperations, Machine
 from peerupgrade.sim.machines.network import Network
 from peerupgrade.sim.machines.observed import EffectEmitted, Started, StoreServed
-from peerupgrade.sim.machines.programs import ProgramRunner
-from peerupgrade.sim.machines.steps import StepRunner, registered
-from peerupgrade.sim.machines.turns import TurnRunner
+from peerupgrade.sim.machines.program_runner import ProgramRunner
+from peerupgrade.sim.machines.step_runner import StepRunner
 from peerupgrade.sim.orchestrator import Orchestrator
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 from peerupgrade.sim.story import of_effect, outcome
 
 _PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
@@ -45,8 +45,8 @@ class World(Kernel):
 
     network: Network = field(init=False)
     application: SimApplication = field(init=False)
+    hooks: HookRunner = field(init=False)
     steps: StepRunner = field(init=False)
-    turns: TurnRunner = field(init=False)
     programs: ProgramRunner = field(init=False)
     orchestrators: dict[str, Orchestrator] = field(default_factory=dict)
 
@@ -54,8 +54,8 @@ class World(Kernel):
         Kernel.__post_init__(self)
         self.network = Network(self, self.rng)
         self.application = SimApplication(self, self.network, Random(self.rng.getrandbits(64)))
-        self.steps = StepRunner(self, self.network, Random(self.rng.getrandbits(64)))
-        self.turns = TurnRunner(self, Random(self.rng.getrandbits(64)))
+        self.hooks = HookRunner(self, self.network, Random(self.rng.getrandbits(64)))
+        self.steps = StepRunner(self, Random(self.rng.getrandbits(64)))
         drawn = self.rng.getstate()
         self.programs = ProgramRunner(self, Random(self.rng.getrandbits(64)))
         self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
@@ -177,7 +177,7 @@ class World(Kernel):
             case effects.Drain():
                 self.application.drain(machine, effect)
             case effects.RunSteps():
-                self.steps.begin(machine, effect)
+                self.hooks.begin(machine, effect)
             case effects.StopSteps():
                 pass  # the worst that an application can do is to continue
             case effects.ConvertRecords():
@@ -193,9 +193,9 @@ class World(Kernel):
     ) -> None:
         match effect:
             case effects.RunTurnStep():
-                self.turns.begin(machine, effect)
+                self.steps.begin(machine, effect)
             case effects.StopTurnStep():
-                self.turns.stop(machine)
+                self.steps.stop(machine)
             case effects.RunProbes(call):
                 probed = inputs.Probed(call, self.why_unhealthy(machine))
                 self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
@@ -250,7 +250,7 @@ class World(Kernel):
         """
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
-        assert not isinstance(request, MoveRecords)  # its steps are requests of their own
+        assert not isinstance(request, MoveRecords)  # its parts are requests of their own
         before = store.state.record
         reply, messages = store.execute(request, self.agenda.now_s)
         if self.tracing:

@@ -16,17 +16,17 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from peerupgrade.testing.cluster import Cluster, Release
     from peerupgrade.testing.environments import Installed
+    from peerupgrade.testing.local_cluster import Cluster, Release
     from peerupgrade.testing.upgrades import rolling
     from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
 __all__ = ["Cluster", "Installed", "Release", "VirtualTimeLoop", "rolling"]
 
 _HOMES = {
-    "Cluster": "cluster",
+    "Cluster": "local_cluster",
     "Installed": "environments",
-    "Release": "cluster",
+    "Release": "local_cluster",
     "VirtualTimeLoop": "virtual_time",
     "rolling": "upgrades",
 }

@@ -24,7 +24,7 @@ from typing import Any
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import NodeError
-from peerupgrade.testing.cluster import store_clock_ms
+from peerupgrade.testing.local_cluster import store_clock_ms
 from peerupgrade.testing.memory import MemoryCluster
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from peerupgrade.testing.cluster import Cluster
+    from peerupgrade.testing.local_cluster import Cluster
 
 _RUNNER = pytest.StashKey[asyncio.Runner]()
 _COVERAGE = pytest.StashKey[Any]()  # a `GateCoverage`
@@ -23,7 +23,7 @@ _COVERAGE = pytest.StashKey[Any]()  # a `GateCoverage`
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """An empty cluster in virtual time; its nodes end with the test."""
-    from peerupgrade.testing.cluster import Cluster
+    from peerupgrade.testing.local_cluster import Cluster
     from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
     made = Cluster()
@@ -62,7 +62,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Begin to count."""
     paths = config.getoption("--gate-coverage")
     if paths:
-        from peerupgrade.testing.coverage import GateCoverage
+        from peerupgrade.testing.gate_coverage import GateCoverage
 
         config.stash[_COVERAGE] = GateCoverage(config.invocation_params.dir, paths)
 

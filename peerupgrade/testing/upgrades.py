@@ -19,8 +19,8 @@ from peerupgrade.errors import (
     UnavailableError,
 )
 from peerupgrade.sim.shrink import shortest_failure
-from peerupgrade.testing.cluster import Cluster
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
+from peerupgrade.testing.local_cluster import Cluster
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
 # A release registers its callbacks and collections on a node and returns the program.

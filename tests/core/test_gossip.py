@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
+from benchmarks.gossip_crowd import GossipCrowd
 from peerupgrade.core.gossip.machine import newer_record_in
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.packets import Condition, Digest, Update
-from peerupgrade.sim.crowd import GossipCrowd
 from tests.core.builders import record
 from tests.support.values import replace
 

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from benchmarks.gossip_crowd import GossipCrowd
 from peerupgrade.core.explain.gossip_evidence import with_gossip_evidence, with_unreachable_members
 from peerupgrade.core.explain.why import find_blockers, without_false_comfort
 from peerupgrade.core.gossip.view import observe
@@ -16,7 +17,6 @@ from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
 from peerupgrade.core.reasons.cluster import ClusterCode
 from peerupgrade.core.reasons.members import MemberCode
 from peerupgrade.core.reasons.rollout import RolloutCode
-from peerupgrade.sim.crowd import GossipCrowd
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

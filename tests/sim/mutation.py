@@ -109,7 +109,7 @@ def _first_failure(tests):
 def noticing_seed(rule, seeds):
     """Return the first seed that fails with the mutant, and the invariant; None if none does."""
     _install(rule)
-    from peerupgrade.sim.run import run_seed
+    from peerupgrade.sim.seed_run import run_seed
 
     for seed in range(seeds):
         try:
@@ -124,7 +124,7 @@ def noticing_seed(rule, seeds):
 def noticing_exploration(rule, world):
     """Return the invariant that breaks in a small world with the mutant, after how many moves."""
     _install(rule)
-    from peerupgrade.sim.explorer.explore import explore
+    from peerupgrade.sim.explorer.search import explore
     from peerupgrade.sim.explorer.small_world import Config, Faults
 
     worlds = {

@@ -6,7 +6,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.commands import StartRollout, apply_command
 from peerupgrade.core.store import snapshot
-from peerupgrade.sim.explorer.stage import StageEvent
+from peerupgrade.sim.explorer.manual_cluster import Move
 from tests.sim.scene import Scene, commits
 
 NOTHING = commits("nothing")
@@ -20,9 +20,9 @@ class Rollouts(Scene):
         self.steer(StartRollout(V("2.0"), "ann", "new", strategy))
 
     def steer(self, asked):
-        store = self.stage.store
+        store = self.cluster.store
         request = apply_command(
-            snapshot(store.state, self.stage.store_now_ms, store.identity), asked
+            snapshot(store.state, self.cluster.store_now_ms, store.identity), asked
         )
         assert isinstance(self.operate(request), Done)
 
@@ -30,11 +30,11 @@ class Rollouts(Scene):
         """Run until a step begins on a node, but do not end it."""
         for _ in range(200):
             self.run(0.1, without=without, but=[("stepped", name)])
-            order = self.stage.hosts[name].ordered
+            order = self.cluster.hosts[name].ordered
             if order is not None and order.progress.step is step:
                 return order
             if order is not None:
-                self.happen(StageEvent("stepped", name))
+                self.happen(Move("stepped", name))
         raise AssertionError(f"{name} does not come to {step}")
 
     def turn_progress(self, name):
@@ -47,7 +47,7 @@ class Rollouts(Scene):
 
     @property
     def slots(self):
-        return self.stage.store.state.slots
+        return self.cluster.store.state.slots
 
     def ended(self, names="abc", version="2.0"):
         self.run(40.0)
@@ -63,7 +63,7 @@ PROBING = Probing(interval_s=0.5, failures=2, wait_s=5.0)
 
 
 def ill(scene, name, why="503"):
-    scene.stage._own(name).unhealthy = why
+    scene.cluster._own(name).unhealthy = why
 
 
 def comes(scene, reached, but=(), without=NOTHING):

@@ -1,12 +1,12 @@
-"""A stage for scenarios: the test decides what happens, and the invariants judge every event."""
+"""A cluster for scenarios: the test decides what happens, and the invariants judge every event."""
 
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.store import snapshot
-from peerupgrade.sim.explorer.ghost import Ghost, judge, writes_lost
-from peerupgrade.sim.explorer.stage import Stage, StageConfig, StageEvent
+from peerupgrade.sim.explorer.manual_cluster import ClusterConfig, ManualCluster, Move
+from peerupgrade.sim.explorer.observer import Observer, judge, writes_lost
 from tests.support.values import replace
 
 V = parse_version
@@ -30,14 +30,14 @@ class Scene:
     """Nodes of one cluster that has formed; "a" is its master."""
 
     def __init__(self, names="abc", installed="1.0", immediate=IMMEDIATE, **config):
-        self.stage = Stage(StageConfig(hosts=len(names), immediate=immediate, **config))
+        self.cluster = ManualCluster(ClusterConfig(hosts=len(names), immediate=immediate, **config))
         for name in names:
-            self.stage.add(name, V("1.0"), V("1.0"))
-            self.stage.start(name)
-        self.stage.live(8.0)
-        self.stage.replicate()
-        self.stage.take_journal()
-        self.ghost = Ghost.of(self.stage)
+            self.cluster.add(name, V("1.0"), V("1.0"))
+            self.cluster.start(name)
+        self.cluster.live(8.0)
+        self.cluster.replicate()
+        self.cluster.take_journal()
+        self.observer = Observer.of(self.cluster)
         for name in names if installed != "1.0" else ():
             self.upgrade(name, installed)
 
@@ -45,7 +45,7 @@ class Scene:
 
     @property
     def record(self):
-        return self.stage.store.state.record
+        return self.cluster.store.state.record
 
     @property
     def acting(self):
@@ -53,10 +53,10 @@ class Scene:
 
     @property
     def members(self):
-        return self.stage.store.state.members
+        return self.cluster.store.state.members
 
     def node(self, name):
-        return self.stage.hosts[name].node
+        return self.cluster.hosts[name].node
 
     def operates(self, name):
         version = self.node(name).membership.operating
@@ -64,26 +64,26 @@ class Scene:
 
     def awaited(self):
         """Return code and subject of every blocker."""
-        now_ms = self.stage.store_now_ms
-        view = snapshot(self.stage.store.state, now_ms, self.stage.store.identity)
+        now_ms = self.cluster.store_now_ms
+        view = snapshot(self.cluster.store.state, now_ms, self.cluster.store.identity)
         return [(str(blocker.code), blocker.subject) for blocker in find_blockers(view, now_ms)]
 
     # --- what happens -----------------------------------------------------------------------------
 
     def happen(self, event):
-        self.stage.do(event)
+        self.cluster.do(event)
         return self.judge()
 
     def judge(self):
-        happened = self.stage.take_journal()
-        self.ghost = judge(self.stage, self.ghost, happened)
+        happened = self.cluster.take_journal()
+        self.observer = judge(self.cluster, self.observer, happened)
         return happened
 
     def run(self, seconds=0.0, without=lambda host, asked: False, but=()):
         """Let everything happen when it is due, except `without` requests and `but` events."""
         for passed in range(round(seconds / 0.1) + 1):
             if passed:
-                self.stage.pass_time(0.1)
+                self.cluster.pass_time(0.1)
             for _ in range(1000):
                 event = self._next(without, but)
                 if event is None:
@@ -93,9 +93,9 @@ class Scene:
                 raise AssertionError("it never comes to rest")
 
     def _next(self, without, but):
-        for event in self.stage.possible():
-            host = self.stage.hosts[event.host]
-            if event.timer is not None and host.timers[event.timer].at_s > self.stage.clock_s:
+        for event in self.cluster.possible():
+            host = self.cluster.hosts[event.host]
+            if event.timer is not None and host.timers[event.timer].at_s > self.cluster.clock_s:
                 continue
             if event.kind == "store" and without(host, host.asked[event.which]):
                 continue
@@ -105,54 +105,54 @@ class Scene:
 
     def let(self, what):
         """Let a request that was held back reach the store, and return the answer."""
-        for host in list(self.stage.hosts.values()):
+        for host in list(self.cluster.hosts.values()):
             for which, asked in enumerate(host.asked):
                 if what(host, asked):
-                    return self.happen(StageEvent("store", host.name, which)).served[0].reply
+                    return self.happen(Move("store", host.name, which)).served[0].reply
         raise AssertionError("nobody asks that")
 
     def waits(self, what):
         """True while a matching request is on its way."""
-        hosts = self.stage.hosts.values()
+        hosts = self.cluster.hosts.values()
         return any(what(host, asked) for host in hosts for asked in host.asked)
 
     def operate(self, request):
         """Send an operator's request to the store."""
-        reply = self.stage.operate(request)
+        reply = self.cluster.operate(request)
         self.judge()
         return reply
 
     def feed(self, name, event):
-        self.stage.feed(name, event)
+        self.cluster.feed(name, event)
         self.judge()
 
     def start(self, name, installed=None):
         """Start a node, new or again, with a version."""
-        if installed is not None and name not in self.stage.hosts:
-            self.stage.add(name, V(installed), V(LOWEST[installed]))
+        if installed is not None and name not in self.cluster.hosts:
+            self.cluster.add(name, V(installed), V(LOWEST[installed]))
         elif installed is not None:
-            self.stage.install(name, V(installed), V(LOWEST[installed]))
-        self.stage.start(name)
+            self.cluster.install(name, V(installed), V(LOWEST[installed]))
+        self.cluster.start(name)
         self.judge()
 
     def upgrade(self, name, version):
         """Restart a node with another version."""
-        self.stage.kill(name)
+        self.cluster.kill(name)
         self.start(name, version)
 
     def forget(self):
         """Fail over to the copy, which may lack the last writes."""
-        self.stage.fail_over()
-        self.ghost = writes_lost(self.stage, self.ghost)
+        self.cluster.fail_over()
+        self.observer = writes_lost(self.cluster, self.observer)
         self.judge()
 
     def slow(self, *kinds):
         """Make kinds of events wait that were immediate."""
-        self.stage.config = replace(
-            self.stage.config, immediate=self.stage.config.immediate - {*kinds}
+        self.cluster.config = replace(
+            self.cluster.config, immediate=self.cluster.config.immediate - {*kinds}
         )
 
     def in_place(self, name, version):
         """Replace the software under the running process."""
-        self.stage.install(name, V(version), V(LOWEST[version]))
+        self.cluster.install(name, V(version), V(LOWEST[version]))
         self.feed(name, InstalledChanged(V(version), V(LOWEST[version])))

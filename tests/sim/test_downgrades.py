@@ -26,8 +26,8 @@ class Downgrades(Scene):
         assert (self.acting, str(self.record.data), self.record.upgrade) == ("2.0", "2.0", None)
 
     def ask(self, version="1.0"):
-        store = self.stage.store
-        seen = snapshot(store.state, self.stage.store_now_ms, store.identity)
+        store = self.cluster.store
+        seen = snapshot(store.state, self.cluster.store_now_ms, store.identity)
         request = request_downgrade(seen, RequestDowngrade(V(version), "ann", "slow"))
         assert isinstance(self.operate(request), Done)
 
@@ -176,14 +176,14 @@ def test_a_late_record_from_before_the_downgrade_is_ignored():
     scene.ask()
     scene.run(10.0)
     node = scene.node("c")
-    node.membership.receive_record(scene.stage.clock_s, before)
+    node.membership.receive_record(scene.cluster.clock_s, before)
     scene.run(2.0)
     scene.all_operate("1.0")
 
 
 def test_members_restore_a_downgrade_that_the_store_lost():
     scene = Downgrades()
-    scene.stage.replicate()
+    scene.cluster.replicate()
     scene.ask()
     scene.run(10.0)
     scene.all_operate("1.0")
@@ -196,7 +196,7 @@ def test_members_restore_a_downgrade_that_the_store_lost():
 
 def test_no_node_stops_when_the_store_lost_the_downgrade():
     scene = Downgrades()
-    scene.stage.replicate()
+    scene.cluster.replicate()
     scene.ask()
     scene.run(10.0)
     scene.forget()
@@ -207,7 +207,7 @@ def test_no_node_stops_when_the_store_lost_the_downgrade():
 
 def test_the_store_refuses_a_downgrade_without_a_request():
     scene = Downgrades()
-    state = scene.stage.store.state
+    state = scene.cluster.store.state
     back = lower_acting(
         replace(scene.record, downgrade=Downgrade(V("1.0"), "m", "", 1)), V("1.0"), 1
     )
@@ -249,8 +249,8 @@ def test_after_a_downgrade_the_version_does_not_pass_older_software():
 def returning(**config):
     """The cluster is downgraded, and the older version is rolled out."""
     scene = Downgrades(**config)
-    store = scene.stage.store
-    seen = snapshot(store.state, scene.stage.store_now_ms, store.identity)
+    store = scene.cluster.store
+    seen = snapshot(store.state, scene.cluster.store_now_ms, store.identity)
     request = apply_command(seen, StartDowngrade(V("1.0"), "ann", "slow"))
     assert isinstance(scene.operate(request), Done)
     return scene

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 
 import pytest
 
-from peerupgrade.sim.explorer import explore as explorer
+from peerupgrade.sim.explorer import search as explorer
 from peerupgrade.sim.explorer.domains import compared_fields
-from peerupgrade.sim.explorer.explore import Result, explore, story
+from peerupgrade.sim.explorer.manual_cluster import Move
+from peerupgrade.sim.explorer.search import Result, explore, story
 from peerupgrade.sim.explorer.small_world import Config, Faults, formed
-from peerupgrade.sim.explorer.stage import StageEvent
 from tests.sim.mutation import noticing_exploration, processes
 
 WORLDS = {
@@ -49,7 +49,7 @@ def moved(world, *moves):
 
 def test_worlds_that_differ_only_in_node_names_are_equal():
     world = formed(Config())
-    assert world.stage.hosts["n1"].node.mastership.holding
+    assert world.cluster.hosts["n1"].node.mastership.holding
     second, third = moved(world, ("replace", "n2")), moved(world, ("replace", "n3"))
     assert second.key == third.key != moved(world, ("replace", "n1")).key
 
@@ -91,9 +91,7 @@ def test_events_that_were_never_reached_are_named():
 
 def test_a_path_is_described_line_by_line():
     config = Config(begins_before="raised")
-    lines = story(
-        config, [StageEvent("store", "n1"), StageEvent("saved", "n2"), StageEvent("switched", "n2")]
-    )
+    lines = story(config, [Move("store", "n1"), Move("saved", "n2"), Move("switched", "n2")])
     assert lines == [
         "  1  n1's Commit reaches the store; commits 'raised': acting 2.0, floor 2.0, data 1.0"
         " (revision 6, epoch 1)",

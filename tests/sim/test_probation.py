@@ -15,7 +15,7 @@ from peerupgrade.core.rollout.commands import (
     PauseRollout,
     ResumeRollout,
 )
-from peerupgrade.sim.explorer.stage import StageEvent
+from peerupgrade.sim.explorer.manual_cluster import Move
 from tests.sim.rollouts import PROBING, Rollouts, comes, ill
 from tests.sim.scene import commits
 
@@ -49,7 +49,7 @@ def withdraw(scene, how):
 
 
 def kinds(scene):
-    return [str(entry["kind"]) for entry in scene.stage.store.state.history]
+    return [str(entry["kind"]) for entry in scene.cluster.store.state.history]
 
 
 def test_the_acting_version_rises_when_the_probation_is_over():
@@ -123,9 +123,9 @@ def test_a_full_disk_does_not_confirm_what_has_not_ended():
     for request in (SetHold("ann", "errors"), ReleaseHold("ann")):
         scene.operate(request)
         scene.run(0.1, but=[("saved", "c")])
-        scene.happen(StageEvent("saved", "c"))  # and the next record waits to be saved
-    assert scene.stage.hosts["c"].disk.record.probation is None
-    scene.stage._own("c").saving = None
+        scene.happen(Move("saved", "c"))  # and the next record waits to be saved
+    assert scene.cluster.hosts["c"].disk.record.probation is None
+    scene.cluster._own("c").saving = None
     scene.feed("c", PersistFailed("the disk is full"))
     scene.run(0.5, but=[("saved", "c")])
     assert provisional(scene, "c") == "2.0"
@@ -134,12 +134,12 @@ def test_a_full_disk_does_not_confirm_what_has_not_ended():
 
 def test_a_sleeping_member_delays_the_return_of_the_older_release():
     scene = trying()
-    scene.stage.pause("c")
+    scene.cluster.pause("c")
     scene.steer(AbortRollout("ann", "errors", rollback=True))
     scene.run(8.0)
     assert provisional(scene, "c") == "2.0"
     assert {str(one.installed) for one in scene.members.values()} == {"2.0"}
-    scene.stage.resume("c")
+    scene.cluster.resume("c")
     scene.run(60.0)
     assert {str(one.installed) for one in scene.members.values()} == {"1.0"}
 
@@ -159,7 +159,7 @@ def test_a_new_registration_of_a_running_node_confirms_nothing():
 
 def test_an_older_release_that_is_put_back_by_hand_ends_the_probation():
     scene = trying(probation_ms=20_000)
-    scene.stage.kill("b")
+    scene.cluster.kill("b")
     scene.start("b", "1.0")
     scene.run(6.0, but=["stepped"])
     assert [provisional(scene, name) for name in "ac"] == [None] * 2
@@ -187,7 +187,7 @@ def test_the_next_master_continues_a_probation(step, lost):
     if lost:
         scene.let(commits(step))
     master = next(name for name in "abc" if scene.node(name).mastership.holding)
-    scene.stage.kill(master)
+    scene.cluster.kill(master)
     scene.run(5.0)
     scene.start(master)
     assert scene.ended()
@@ -197,8 +197,8 @@ def test_the_next_master_continues_a_probation(step, lost):
 @pytest.mark.parametrize("withdrawn", [False, True])
 def test_a_store_that_lost_the_probation_ends_it(withdrawn):
     scene = trying(probation_ms=60_000)
-    scene.stage.replicate()
-    scene.stage.cut_replica()
+    scene.cluster.replicate()
+    scene.cluster.cut_replica()
     if withdrawn:
         scene.steer(PauseRollout("ann", "errors"))
         scene.run(1.0)
@@ -223,7 +223,7 @@ def test_before_steps_wait_for_the_end_of_the_probation():
     scene = Rollouts(strategy=Strategy(probation_ms=3000), before_versions=frozenset({V("2.0")}))
     comes(scene, lambda: provisional(scene, "a") == "2.0", but=["prepared"])
     scene.run(2.0, but=["prepared"])
-    assert not any(host.preparing for host in scene.stage.hosts.values())
+    assert not any(host.preparing for host in scene.cluster.hosts.values())
     assert "before" not in kinds(scene)
     assert scene.ended()
     assert "before" in kinds(scene)
@@ -231,7 +231,7 @@ def test_before_steps_wait_for_the_end_of_the_probation():
 
 def test_a_failed_step_leaves_no_probation():
     scene = Rollouts(strategy=Strategy(probation_ms=3000))
-    scene.stage._own("b").step_ends = StepOutcome.FAILED
+    scene.cluster._own("b").step_ends = StepOutcome.FAILED
     scene.run(10.0)
     assert scene.rollout.pause is not None
     assert "probation" not in kinds(scene)

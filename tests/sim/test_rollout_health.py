@@ -7,7 +7,7 @@ from peerupgrade.core.model.member import HealthState
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.rollout.commands import ChangeRollout, ResumeRollout, RetryNode, SkipNode
-from peerupgrade.sim.explorer.stage import StageEvent
+from peerupgrade.sim.explorer.manual_cluster import Move
 from tests.sim.rollouts import PROBING, Rollouts, comes, ill, started
 from tests.sim.scene import Scene, commits
 
@@ -21,9 +21,9 @@ def probed(names="abc", **strategy):
 def test_a_rollout_with_probes_ends_and_leaves_the_store_idle():
     scene = probed()
     assert scene.ended()
-    scene.stage.take_journal()
-    scene.stage.live(10.0)
-    assert [served.request for served in scene.stage.take_journal().served] == []
+    scene.cluster.take_journal()
+    scene.cluster.live(10.0)
+    assert [served.request for served in scene.cluster.take_journal().served] == []
 
 
 def test_an_unhealthy_member_is_upgraded_once_it_is_healthy():
@@ -95,7 +95,7 @@ def test_a_release_that_never_becomes_healthy_rolls_back(how):
     scene = probed(on_unhealthy=how)
     scene.come_to("b", TurnStep.VERIFY)
     ill(scene, "b")
-    scene.happen(StageEvent("stepped", "b"))
+    scene.happen(Move("stepped", "b"))
     comes(
         scene, lambda: scene.rollout.rolling_back or scene.rollout.rollback, but=[("stepped", "b")]
     )
@@ -150,11 +150,11 @@ def test_a_skipped_member_is_undrained_once_healthy_even_after_the_rollout():
 
 def test_a_skipped_member_stays_drained_after_a_restart():
     scene = left_ill(probed())
-    scene.stage.kill("b")
+    scene.cluster.kill("b")
     scene.start("b")
     scene.run(5.0)
     assert ("drained", "b") in scene.awaited()
-    scene.stage.kill("b")
+    scene.cluster.kill("b")
     ill(scene, "b", "")
     scene.start("b")
     scene.run(5.0)
@@ -167,7 +167,7 @@ def test_a_failed_undrain_spends_the_budget_until_it_succeeds(
 ):
     scene = Rollouts(strategy=Strategy(failures=1))
     scene.come_to("b", TurnStep.UNDRAIN)
-    scene.stage._own("b").step_ends = StepOutcome.FAILED
+    scene.cluster._own("b").step_ends = StepOutcome.FAILED
     scene.run(10.0)
     assert scene.rollout.failed == ("b",)
     assert (scene.turn_progress("b").step, scene.turn_progress("b").state) == (
@@ -176,11 +176,11 @@ def test_a_failed_undrain_spends_the_budget_until_it_succeeds(
     )
     assert (scene.rollout.turns, scene.slots) == ((), {})  # c would be down, too
     assert ("drained", "b") in scene.awaited()
-    scene.stage._own("b").step_ends = StepOutcome.DONE
+    scene.cluster._own("b").step_ends = StepOutcome.DONE
     scene.run(2.0)
     assert scene.turn_progress("b").state is TurnState.DRAINED  # its pause has grown
     if again:
-        scene.stage.kill("b")
+        scene.cluster.kill("b")
         scene.start("b")
         scene.run(2.0)
         assert scene.turn_progress("b").state is TurnState.ENDED

@@ -31,7 +31,7 @@ from peerupgrade.core.rollout.commands import (
     StartRollout,
 )
 from peerupgrade.errors import RefusedError
-from peerupgrade.sim.explorer.stage import StageEvent
+from peerupgrade.sim.explorer.manual_cluster import Move
 from tests.sim.rollouts import Rollouts, started
 from tests.sim.scene import Scene, asks, commits
 
@@ -52,9 +52,9 @@ def test_a_rollout_upgrades_every_member_and_ends():
 def test_the_master_hands_over_and_is_upgraded_last():
     scene = Rollouts()
     scene.ended()
-    given = [e["inputs"][0] for e in scene.stage.store.state.history if e["kind"] == "turn given"]
+    given = [e["inputs"][0] for e in scene.cluster.store.state.history if e["kind"] == "turn given"]
     assert given == ["b", "c", "a"]
-    last = [e for e in scene.stage.store.state.history if e["kind"] == "turn given"][-1]
+    last = [e for e in scene.cluster.store.state.history if e["kind"] == "turn given"][-1]
     assert last["by"] != "a"
 
 
@@ -80,16 +80,16 @@ def test_a_version_installed_by_hand_counts():
     scene.in_place("c", "2.0")
     scene.run(but=[("stepped", "b")])
     scene.ended()
-    history = scene.stage.store.state.history
+    history = scene.cluster.store.state.history
     assert [e["inputs"][0] for e in history if e["kind"] == "turn given"] == ["b", "a"]
 
 
 def test_an_idle_cluster_sends_no_rollout_requests():
     for scene in (Scene(), Rollouts()):
         scene.run(40.0)
-        scene.stage.take_journal()
-        scene.stage.live(30.0)
-        assert [served.request for served in scene.stage.take_journal().served] == []
+        scene.cluster.take_journal()
+        scene.cluster.live(30.0)
+        assert [served.request for served in scene.cluster.take_journal().served] == []
 
 
 # --- slots ----------------------------------------------------------------------------------------
@@ -110,7 +110,7 @@ def test_a_master_that_was_replaced_takes_no_slot():
     take = asks("a", TakeSlot)
     scene = started(scene, without=take)
     assert scene.waits(take)
-    scene.stage.pause("a")
+    scene.cluster.pause("a")
     scene.run(5.0, without=take)
     assert any(scene.node(name).mastership.holding for name in "bc")
     assert isinstance(scene.let(take), Fenced)
@@ -143,13 +143,13 @@ def test_a_script_and_a_rollout_share_the_budget():
 def test_nothing_is_installed_before_the_store_has_the_node_drained():
     scene = Rollouts()
     scene.come_to("b", TurnStep.DRAIN)
-    scene.happen(StageEvent("stepped", "b"))
+    scene.happen(Move("stepped", "b"))
     late = asks("b", Report)
     scene.run(3.0, without=late)
     assert scene.operates("b") is None
-    assert scene.stage.hosts["b"].ordered is None
+    assert scene.cluster.hosts["b"].ordered is None
     scene.run(0.1, but=["stepped"])
-    assert scene.stage.hosts["b"].ordered.progress.step is TurnStep.INSTALL
+    assert scene.cluster.hosts["b"].ordered.progress.step is TurnStep.INSTALL
 
 
 @pytest.mark.parametrize("step", [TurnStep.INSTALL, TurnStep.VERIFY])
@@ -157,10 +157,10 @@ def test_an_interrupted_step_is_checked(step):
     """A check finds an installed version, and knows nothing about the other steps."""
     scene = Rollouts()
     scene.come_to("b", step)
-    scene.stage.kill("b")
+    scene.cluster.kill("b")
     scene.start("b")
     scene.run(1.0, but=["stepped"])
-    order = scene.stage.hosts["b"].ordered
+    order = scene.cluster.hosts["b"].ordered
     assert (order.progress.step, order.check_only) == (step, True)
     assert scene.operates("b") is None
     assert scene.members["b"].membership is MembershipState.AWAY
@@ -170,7 +170,7 @@ def test_an_interrupted_step_is_checked(step):
 def test_an_operator_decides_about_a_step_of_unknown_outcome(step):
     scene = Rollouts()
     scene.come_to("b", step)
-    scene.stage.kill("b")
+    scene.cluster.kill("b")
     scene.start("b")
     scene.run(2.0)
     assert scene.turn_progress("b").state is TurnState.UNKNOWN
@@ -184,8 +184,8 @@ def test_a_step_does_not_run_again_when_its_result_was_lost():
     scene = Rollouts()
     scene.come_to("b", TurnStep.INSTALL)
     scene.slow("saved")
-    scene.happen(StageEvent("stepped", "b"))
-    scene.stage.kill("b")
+    scene.happen(Move("stepped", "b"))
+    scene.cluster.kill("b")
     scene.start("b")
     scene.run(2.0)
     assert scene.turn_progress("b").step is not TurnStep.INSTALL
@@ -196,17 +196,17 @@ def test_a_step_begins_only_after_it_was_persisted():
     scene = Rollouts()
     scene.come_to("b", TurnStep.DRAIN)
     scene.slow("saved")
-    scene.happen(StageEvent("stepped", "b"))
+    scene.happen(Move("stepped", "b"))
     for _ in range(30):
         scene.run(0.1, but=[("saved", "b")])
-        assert scene.stage.hosts["b"].ordered is None
-    assert scene.stage.hosts["b"].disk.turn_progress.step is TurnStep.DRAIN
+        assert scene.cluster.hosts["b"].ordered is None
+    assert scene.cluster.hosts["b"].disk.turn_progress.step is TurnStep.DRAIN
 
 
 def test_a_node_that_restarts_during_its_upgrade_does_not_serve():
     scene = Rollouts()
     scene.come_to("b", TurnStep.INSTALL)
-    scene.stage.kill("b")
+    scene.cluster.kill("b")
     scene.start("b")
     scene.run(1.0, but=["stepped"])
     assert scene.operates("b") is None
@@ -221,7 +221,9 @@ def test_nobody_has_a_node_admitted_while_its_software_is_installed():
     scene = Rollouts()
     scene.come_to("b", TurnStep.INSTALL)
     scene.feed("b", SetAway(False))
-    assert not [one for one in scene.stage.hosts["b"].asked if isinstance(one.call.request, Admit)]
+    assert not [
+        one for one in scene.cluster.hosts["b"].asked if isinstance(one.call.request, Admit)
+    ]
     assert scene.ended()
 
 
@@ -238,9 +240,9 @@ def test_a_node_that_stops_during_its_upgrade_stays_a_member():
 def test_the_next_master_continues_the_rollout_of_a_dead_one(step):
     scene = Rollouts()
     scene.come_to("b", step)
-    scene.stage.kill("a")
+    scene.cluster.kill("a")
     scene.run(5.0, but=[("stepped", "b")])
-    assert scene.stage.hosts["b"].ordered.progress.step is step
+    assert scene.cluster.hosts["b"].ordered.progress.step is step
     scene.start("a")
     assert scene.ended()
 
@@ -249,14 +251,14 @@ def test_the_next_master_continues_the_rollout_of_a_dead_one(step):
 def test_a_rollout_waits_for_an_unreachable_store(step):
     scene = Rollouts()
     scene.come_to("b", step)
-    scene.stage.restart_store()
+    scene.cluster.restart_store()
     scene.judge()
     assert scene.ended()
 
 
 def test_members_report_a_turn_that_the_store_has_lost():
     scene = Rollouts()
-    scene.stage.replicate()
+    scene.cluster.replicate()
     scene.come_to("b", TurnStep.INSTALL)
     scene.forget()
     assert scene.rollout.turns == ()
@@ -271,9 +273,9 @@ def test_members_report_a_turn_that_the_store_has_lost():
 def failed(step=TurnStep.VERIFY, name="b"):
     scene = Rollouts()
     scene.come_to(name, step)
-    scene.stage._own(name).step_ends = StepOutcome.FAILED
-    scene.happen(StageEvent("stepped", name))
-    scene.stage._own(name).step_ends = StepOutcome.DONE
+    scene.cluster._own(name).step_ends = StepOutcome.FAILED
+    scene.happen(Move("stepped", name))
+    scene.cluster._own(name).step_ends = StepOutcome.DONE
     scene.run(2.0)
     return scene
 
@@ -294,7 +296,7 @@ def test_a_failed_step_pauses_the_rollout_until_a_retry(step):
 @pytest.mark.parametrize("step", RUN)
 def test_a_skipped_member_returns_with_its_present_version(step):
     scene = failed(step)
-    installed = str(scene.stage.hosts["b"].installed)
+    installed = str(scene.cluster.hosts["b"].installed)
     scene.steer(SkipNode("b", "ann", "broken"))
     scene.run(30.0)
     assert scene.rollout is None
@@ -323,8 +325,8 @@ def test_an_aborted_turn_ends_after_the_installed_version_runs():
     turn = scene.come_to("b", TurnStep.INSTALL).progress.turn
     scene.steer(AbortRollout("ann"))
     scene.run(10.0)
-    assert (turn, TurnStep.RESTART, 1) in scene.ghost.ended
-    assert (turn, TurnStep.VERIFY, 1) not in scene.ghost.ended
+    assert (turn, TurnStep.RESTART, 1) in scene.observer.ended
+    assert (turn, TurnStep.VERIFY, 1) not in scene.observer.ended
 
 
 def test_a_pause_stops_new_turns_but_not_running_ones():
@@ -346,7 +348,7 @@ def test_a_rollback_returns_members_in_reverse_order():
     assert (scene.rollout, scene.record.rollout_end.rollback) == (None, 1)
     assert {str(one.installed) for one in scene.members.values()} == {"1.0"}
     assert all(scene.operates(name) == "1.0" for name in "abcd")
-    history = scene.stage.store.state.history
+    history = scene.cluster.store.state.history
     given = [e["inputs"] for e in history if e["kind"] == "turn given"]
     assert given == [*(f"{n} has 1.0" for n in "bcd"), *(f"{n} has 2.0" for n in "cb")]
     assert scene.slots == {}
@@ -408,7 +410,7 @@ def test_without_an_install_command_the_operator_installs():
 
 def test_excluding_a_dead_member_lets_the_rollout_continue():
     scene = Scene()
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.run(1.0)
     scene = started(scene)
     scene.run(10.0)
@@ -484,7 +486,7 @@ def test_a_turn_continues_when_a_suspended_member_restarts():
     scene = Suspended()
     scene.steer(StartRollout(V("2.0"), "ann"))
     scene.come_to("c", TurnStep.INSTALL)
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.start("c")
     scene.run(5.0)
     assert scene.ended()
@@ -504,7 +506,7 @@ def test_a_turn_fails_when_older_software_replaces_its_version():
     scene = Suspended()
     scene.steer(StartRollout(V("2.0"), "ann"))
     scene.come_to("c", TurnStep.VERIFY)
-    scene.happen(StageEvent("stepped", "c"))
+    scene.happen(Move("stepped", "c"))
     scene.in_place("c", "1.0")
     scene.run(5.0)
     assert scene.turn_progress("c").state is TurnState.FAILED

@@ -31,8 +31,8 @@ from peerupgrade.core.messages.requests import (
     SetHold,
 )
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.sim.explorer.ghost import writes_lost
-from peerupgrade.sim.explorer.stage import StageEvent
+from peerupgrade.sim.explorer.manual_cluster import Move
+from peerupgrade.sim.explorer.observer import writes_lost
 from tests.sim.scene import Scene, V, asks, commits
 from tests.support.values import replace
 
@@ -54,9 +54,9 @@ def upgraded(names="abc", last=NOTHING, **config):
 def test_a_store_that_moves_to_another_server_is_verified_although_nobody_asks_it():
     """As when a slot of a Redis Cluster moves: no connection breaks."""
     scene = Scene()
-    scene.stage.store.rename()
-    scene.stage.live(20.0)
-    assert scene.record.identity == scene.stage.store.identity
+    scene.cluster.store.rename()
+    scene.cluster.live(20.0)
+    assert scene.record.identity == scene.cluster.store.identity
 
 
 # --- deciding and committing ----------------------------------------------------------------------
@@ -93,7 +93,7 @@ def test_a_downgraded_member_withdraws_the_admission_floor():
 
 def test_the_commit_of_an_old_master_is_refused():
     scene = upgraded(last=RAISED)
-    scene.stage.pause("a")
+    scene.cluster.pause("a")
     scene.run(5.0, without=RAISED)
     masters = [name for name in "bc" if scene.node(name).mastership.holding]
     assert len(masters) == 1
@@ -104,10 +104,10 @@ def test_the_commit_of_an_old_master_is_refused():
 
 def test_a_master_that_slept_past_its_lease_steps_down_first():
     scene = Scene()
-    scene.stage.pause("a")
-    scene.stage.pass_time(10.0)
+    scene.cluster.pause("a")
+    scene.cluster.pass_time(10.0)
     scene.slow("received")
-    scene.stage.resume("a")
+    scene.cluster.resume("a")
     scene.feed("a", BroadcastReceived(Subscribed()))
     assert not scene.node("a").mastership.holding
 
@@ -115,7 +115,7 @@ def test_a_master_that_slept_past_its_lease_steps_down_first():
 def test_a_node_that_registers_below_the_acting_version_is_on_standby():
     """An admission is decided in the store, not from what the node read before."""
     scene = upgraded(last=RAISED)
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.start("c", "1.0")
     late = asks("c", Admit)
     assert isinstance(scene.let(RAISED), Done)
@@ -138,7 +138,7 @@ def test_a_node_below_the_admission_floor_does_not_join():
 
 def test_two_raises_in_a_row_wait_for_the_slow_node():
     scene = upgraded(last=RAISED)
-    scene.stage.pause("c")
+    scene.cluster.pause("c")
     scene.run()
     assert scene.acting == "2.0"
     assert scene.operates("c") == "1.0"
@@ -147,7 +147,7 @@ def test_two_raises_in_a_row_wait_for_the_slow_node():
     assert scene.operates("d") is None
     assert not scene.record.is_settled
     assert ("not_confirmed", "c") in scene.awaited()
-    scene.stage.resume("c")
+    scene.cluster.resume("c")
     scene.run(2.0)
     scene.upgrade("d", "3.0")
     scene.run(2.0)
@@ -174,7 +174,7 @@ def test_a_node_confirms_a_raise_after_its_older_operations_end():
 
 def test_an_unreachable_member_stops_the_raise():
     scene = upgraded(last=commits("floor"))
-    scene.stage.pause("c")
+    scene.cluster.pause("c")
     scene.run(30.0)
     assert scene.acting == "1.0"
     assert ("unresponsive", "c") in scene.awaited()
@@ -182,11 +182,11 @@ def test_an_unreachable_member_stops_the_raise():
 
 def test_a_registration_does_not_expire():
     scene = Scene()
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     for name in "ba":
         scene.in_place(name, "2.0")
     scene.run(60.0)
-    scene.stage.pass_time(30 * 24 * 3600.0)
+    scene.cluster.pass_time(30 * 24 * 3600.0)
     scene.run(5.0)
     assert scene.acting == "1.0"
     assert ("older_version", "c") in scene.awaited()
@@ -219,11 +219,11 @@ def test_an_upgrade_completes_after_a_returned_member_confirms():
 
 def test_a_node_that_starts_without_the_store_does_not_operate():
     scene = Scene()
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.slow("read")
     scene.start("c")
     scene.run(without=lambda host, asked: host.name == "c", but=["switched"])
-    assert scene.stage.hosts["c"].switching is None
+    assert scene.cluster.hosts["c"].switching is None
     assert scene.operates("c") is None
 
 
@@ -241,7 +241,7 @@ def test_a_late_broadcast_is_not_persisted():
     scene = upgraded(last=commits("settled"))
     old = scene.record
     scene.run()
-    newest = scene.stage.hosts["c"].disk.record
+    newest = scene.cluster.hosts["c"].disk.record
     assert newest == scene.record != old
     scene.feed("c", BroadcastReceived(RecordChanged(old)))
     assert scene.node("c").membership.persisted_state.record == newest
@@ -260,7 +260,7 @@ def test_a_report_of_an_earlier_start_is_ignored():
     scene = upgraded(last=RAISED)
     late = asks("c", Report)
     scene.run(without=late)
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.start("c")
     scene.run(but=[("switched", "c")], without=late)
     assert isinstance(scene.let(late), NotMember)
@@ -271,16 +271,16 @@ def test_a_late_request_does_not_undo_a_newer_one():
     scene = upgraded(last=RAISED)
     late = asks("c", Report)
     scene.run(without=late)
-    call = scene.stage.hosts["c"].asked[0].call
+    call = scene.cluster.hosts["c"].asked[0].call
     scene.feed(
-        "c", StoreReplied(call.requester, call.call, Failed("no answer"), scene.stage.clock_s)
+        "c", StoreReplied(call.requester, call.call, Failed("no answer"), scene.cluster.clock_s)
     )
-    old = scene.stage.hosts["c"].asked
-    scene.stage.hosts["c"].asked = ()
+    old = scene.cluster.hosts["c"].asked
+    scene.cluster.hosts["c"].asked = ()
     scene.run(1.0)
     confirmed = scene.members["c"]
     assert confirmed.operating == V("2.0")
-    scene.stage.hosts["c"].asked = old
+    scene.cluster.hosts["c"].asked = old
     assert isinstance(scene.let(late), Conflict)
     assert scene.members["c"] == confirmed
 
@@ -297,8 +297,8 @@ def exclude(scene, name, *, confirm_stopped=False):
 
 def test_exclusion_waits_for_the_lease_by_the_stores_clock():
     scene = Scene(lease_s=LEASE_S)
-    scene.stage.pause("c")
-    scene.run(scene.node("c").membership.lease.deadline_s - scene.stage.clock_s + 0.1)
+    scene.cluster.pause("c")
+    scene.run(scene.node("c").membership.lease.deadline_s - scene.cluster.clock_s + 0.1)
     assert scene.operates("c") == "1.0"  # it sleeps; no guarded operation would begin
     assert exclude(scene, "c").rule == "lease_runs"
     scene.run(2.0)
@@ -307,7 +307,7 @@ def test_exclusion_waits_for_the_lease_by_the_stores_clock():
 
 def test_a_node_whose_lease_has_ended_suspends_first():
     scene = Scene(lease_s=LEASE_S)
-    scene.stage.pause("c")
+    scene.cluster.pause("c")
     scene.run(LEASE_S + 2.0)
     for name in "ba":
         scene.in_place(name, "2.0")
@@ -315,7 +315,7 @@ def test_a_node_whose_lease_has_ended_suspends_first():
     assert scene.acting == "2.0"
     assert scene.operates("c") == "1.0"
     scene.slow("received", "read", "reply")
-    scene.stage.resume("c")
+    scene.cluster.resume("c")
     scene.feed("c", BroadcastReceived(Subscribed()))
     assert scene.operates("c") is None
 
@@ -323,14 +323,14 @@ def test_a_node_whose_lease_has_ended_suspends_first():
 def test_the_master_excludes_a_dead_member_with_a_lease():
     scene = Scene(lease_s=LEASE_S)
     excluded = scene.members["c"].incarnation
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     for name in "ba":
         scene.in_place(name, "2.0")
     scene.run(LEASE_S)
     assert scene.acting == "1.0"
     scene.run(LEASE_S)
     assert scene.acting == "2.0"
-    (entry,) = [one for one in scene.stage.store.state.history if one["kind"] == "excluded"]
+    (entry,) = [one for one in scene.cluster.store.state.history if one["kind"] == "excluded"]
     assert (entry["by"], entry["inputs"].partition(":")[0]) == ("a", "c")
     scene.start("c", "2.0")
     scene.run()
@@ -345,13 +345,13 @@ def test_members_that_return_after_an_outage_are_not_excluded():
     assert [scene.operates(name) for name in "abc"] == [None] * 3
     scene.run(4 * LEASE_S)
     assert [scene.operates(name) for name in "abc"] == ["1.0"] * 3
-    assert [one for one in scene.stage.store.state.history if one["kind"] == "excluded"] == []
+    assert [one for one in scene.cluster.store.state.history if one["kind"] == "excluded"] == []
 
 
 def test_a_standby_node_renews_its_lease():
     scene = Scene(lease_s=LEASE_S)
-    scene.stage.kill("c")
-    scene.stage.install("c", V("3.0"), V("2.0"))
+    scene.cluster.kill("c")
+    scene.cluster.install("c", V("3.0"), V("2.0"))
     scene.start("c")
     scene.run()
     assert scene.members["c"].membership is MembershipState.STANDBY
@@ -371,7 +371,7 @@ def test_a_node_excluded_by_lease_returns_without_a_restart():
 
 def test_excluding_a_node_without_lease_needs_confirmation():
     scene = Scene()
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     assert exclude(scene, "c").rule == "may_be_alive"
     assert isinstance(exclude(scene, "c", confirm_stopped=True), Done)
 
@@ -379,7 +379,7 @@ def test_excluding_a_node_without_lease_needs_confirmation():
 def test_a_node_that_returned_in_time_is_not_excluded():
     scene = Scene()
     judged = scene.members["c"].incarnation
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.start("c")
     scene.run()
     assert isinstance(scene.operate(Exclude("c", "ann", "gone", True, judged)), Conflict)
@@ -388,11 +388,11 @@ def test_a_node_that_returned_in_time_is_not_excluded():
 
 def test_a_start_excluded_before_its_admission_was_saved_does_not_operate():
     scene = Scene()
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.slow("saved", "read")
     scene.start("c")
     scene.run(but=[("saved", "c")], without=asks("c", Admit))
-    scene.happen(StageEvent("saved", "c"))
+    scene.happen(Move("saved", "c"))
     scene.run(but=[("saved", "c")])
     exclude(scene, "c", confirm_stopped=True)
     scene.run(1.0, but=[("saved", "c")])
@@ -405,10 +405,10 @@ def test_a_late_report_does_not_bring_an_excluded_node_back():
     late = asks("c", Attach)
     scene.forget()
     scene.run(without=late)
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.run(6.0, without=late)
     exclude(scene, "c", confirm_stopped=True)
-    scene.stage.replicate()
+    scene.cluster.replicate()
     scene.run(1.0, without=late)
     scene.forget()
     scene.run(without=late)
@@ -435,7 +435,9 @@ def test_the_store_refuses_a_raise_during_a_hold():
     """Even if the master has read the hold and ignores it."""
     scene = upgraded(last=RAISED)
     scene.operate(SetHold("ann", "friday"))
-    (asked,) = [one for one in scene.stage.hosts["a"].asked if isinstance(one.call.request, Commit)]
+    (asked,) = [
+        one for one in scene.cluster.hosts["a"].asked if isinstance(one.call.request, Commit)
+    ]
     careless = replace(asked.call.request, revision=scene.record.revision)
     assert scene.operate(careless).rule == "held"
 
@@ -443,16 +445,18 @@ def test_the_store_refuses_a_raise_during_a_hold():
 def test_the_store_refuses_a_lower_acting_version():
     """Even for the present master with a complete snapshot."""
     scene = upgraded(last=commits("settled"))
-    (asked,) = [one for one in scene.stage.hosts["a"].asked if isinstance(one.call.request, Commit)]
+    (asked,) = [
+        one for one in scene.cluster.hosts["a"].asked if isinstance(one.call.request, Commit)
+    ]
     confused = replace(asked.call.request, record=replace(scene.record, acting=V("1.0")))
     assert scene.operate(confused).rule == "acting_lower"
 
 
 def test_a_hold_is_acknowledged_once_it_is_replicated():
     scene = Scene(with_replica=True)
-    scene.stage.cut_replica()
+    scene.cluster.cut_replica()
     assert isinstance(scene.operate(SetHold("ann", "friday")), Failed)
-    scene.stage.reconnect_replica()
+    scene.cluster.reconnect_replica()
     assert isinstance(scene.operate(SetHold("ann", "friday")), Done)
     scene.forget()
     for name in "bca":
@@ -467,19 +471,19 @@ def test_a_hold_is_acknowledged_once_it_is_replicated():
 def lost_raise():
     """2.0 was committed; then the store lost it, only b knows of it, and a is dead."""
     scene = upgraded(last=RAISED)
-    scene.stage.replicate()
-    scene.stage.pause("a")
-    scene.stage.pause("c")
+    scene.cluster.replicate()
+    scene.cluster.pause("a")
+    scene.cluster.pause("c")
     scene.let(RAISED)
     scene.run()
-    scene.stage.kill("a")
+    scene.cluster.kill("a")
     assert scene.operates("b") == "2.0"
     return scene
 
 
 def test_members_restore_a_raise_that_a_failover_lost():
     scene = lost_raise()
-    scene.stage.resume("c")
+    scene.cluster.resume("c")
     scene.forget()
     assert scene.acting == "1.0"
     scene.start("a")
@@ -490,15 +494,15 @@ def test_members_restore_a_raise_that_a_failover_lost():
 
 def test_the_master_waits_for_the_state_of_an_unreachable_member():
     scene = lost_raise()
-    scene.stage.pause("b")
-    scene.stage.resume("c")
+    scene.cluster.pause("b")
+    scene.cluster.resume("c")
     scene.forget()
     scene.start("a")
     scene.start("d", "1.0")
     scene.run(30.0)
     assert ("not_attached", "b") in scene.awaited()
     assert scene.operates("d") is None
-    scene.stage.resume("b")
+    scene.cluster.resume("b")
     scene.run(8.0)
     assert scene.acting == "2.0"
     assert scene.node("d").membership.refusal.rule == "installed_below_acting"
@@ -541,15 +545,15 @@ def test_a_forgotten_node_ignores_records_until_it_registers_again():
     scene.run()
     scene.in_place("d", "2.0")
     scene.run()
-    scene.stage.pause("d")
+    scene.cluster.pause("d")
     scene.forget()
     for name in "ba":
         scene.in_place(name, "2.0")
     scene.run(10.0, without=commits("settled"))
     assert scene.acting == "2.0"  # nothing can know of d
-    scene.stage.resume("d")
+    scene.cluster.resume("d")
     scene.run(without=lambda host, asked: host.name == "d" or commits("settled")(host, asked))
-    assert scene.stage.hosts["d"].disk.record.acting == V("1.0")
+    assert scene.cluster.hosts["d"].disk.record.acting == V("1.0")
     assert scene.operates("d") != "2.0"
     scene.run(1.0)
     assert scene.operates("d") == "2.0"
@@ -557,7 +561,7 @@ def test_a_forgotten_node_ignores_records_until_it_registers_again():
 
 def test_an_unverified_store_excludes_no_member():
     scene = Scene()
-    scene.stage.kill("c")
+    scene.cluster.kill("c")
     scene.forget()
     scene.run()
     assert isinstance(exclude(scene, "c", confirm_stopped=True), Unverified)
@@ -565,18 +569,18 @@ def test_an_unverified_store_excludes_no_member():
 
 def test_a_late_broadcast_of_a_lost_raise_is_ignored():
     scene = upgraded(last=RAISED)
-    scene.stage.replicate()
-    scene.stage.pause("a")
-    scene.stage.stall("b")
-    scene.stage.stall("c")
+    scene.cluster.replicate()
+    scene.cluster.pause("a")
+    scene.cluster.stall("b")
+    scene.cluster.stall("c")
     scene.let(RAISED)
-    ghost = scene.stage.hosts["b"].record_messages[-1]
+    ghost = scene.cluster.hosts["b"].record_messages[-1]
     assert ghost.record.acting == V("2.0")
-    scene.stage.kill("a")
+    scene.cluster.kill("a")
     scene.forget()
     for name in "bc":
-        scene.stage.reconnect(name)
-        scene.stage.unstall(name)
+        scene.cluster.reconnect(name)
+        scene.cluster.unstall(name)
     scene.start("a")
     scene.in_place("c", "1.0")
     scene.run(8.0)
@@ -588,7 +592,7 @@ def test_a_late_broadcast_of_a_lost_raise_is_ignored():
 
 def test_the_floor_is_replicated_before_the_version_rises():
     scene = upgraded(last=commits("floor"), with_replica=True)
-    scene.stage.cut_replica()
+    scene.cluster.cut_replica()
     scene.run(10.0)
     assert scene.acting == "1.0"
     scene.forget()
@@ -600,10 +604,10 @@ def test_the_floor_is_replicated_before_the_version_rises():
 
 def test_a_data_version_counts_once_the_replica_has_the_records():
     scene = upgraded(last=commits("settled"), with_replica=True)
-    scene.stage.cut_replica()
+    scene.cluster.cut_replica()
     scene.run(10.0)
     assert str(scene.record.data) == "1.0"
-    scene.stage.reconnect_replica()
+    scene.cluster.reconnect_replica()
     scene.run(10.0)
     assert str(scene.record.data) == "2.0"
 
@@ -613,15 +617,15 @@ def test_a_data_version_counts_once_the_replica_has_the_records():
 
 def test_an_epoch_is_unique_after_the_store_and_its_lock_lost_it():
     scene = Scene()
-    scene.stage.pause("c")
+    scene.cluster.pause("c")
     scene.feed("a", Resign())
     scene.run(1.0)
     assert scene.node("b").mastership.holding
     for name in "ab":
-        scene.stage.kill(name)
-    scene.stage.reconnect("c")  # it has heard of nothing
+        scene.cluster.kill(name)
+    scene.cluster.reconnect("c")  # it has heard of nothing
     scene.forget()
-    scene.stage.resume("c")
+    scene.cluster.resume("c")
     scene.run(10.0)
     assert scene.node("c").mastership.holding
 
@@ -631,9 +635,9 @@ def test_a_standby_node_reports_to_an_unverified_store():
     scene.upgrade("a", "3.0")
     scene.run(5.0)
     assert scene.operates("a") is None
-    scene.stage.restart_store()
+    scene.cluster.restart_store()
     scene.run(15.0)
-    assert scene.record.identity == scene.stage.store.identity
+    assert scene.record.identity == scene.cluster.store.identity
 
 
 def test_an_incarnation_is_unique_after_the_store_lost_it():
@@ -641,9 +645,9 @@ def test_an_incarnation_is_unique_after_the_store_lost_it():
     scene.start("d", "1.0")
     scene.run(1.0)
     before = scene.members["d"].incarnation
-    scene.stage.kill("d", lose_disk=True)
-    scene.stage.flush()
-    scene.ghost = writes_lost(scene.stage, scene.ghost)
+    scene.cluster.kill("d", lose_disk=True)
+    scene.cluster.flush()
+    scene.observer = writes_lost(scene.cluster, scene.observer)
     scene.run(15.0)
     scene.start("d")
     scene.run(1.0)
@@ -653,7 +657,7 @@ def test_an_incarnation_is_unique_after_the_store_lost_it():
 def test_two_lock_holders_are_still_one_master():
     scene = upgraded(last=RAISED)
     scene.slow("received")
-    scene.stage.store.skew_ms += 5000
+    scene.cluster.store.skew_ms += 5000
     scene.feed("b", fired(scene, "b", Timer.CONTEND))
     scene.run(without=RAISED, but=[("received", "a")])
     assert scene.node("a").mastership.holding
@@ -669,31 +673,31 @@ def test_a_master_that_missed_a_second_verification_steps_down():
     scene.run(2.0)
     assert scene.node("a").mastership.holding
     scene.slow("received")
-    scene.stage.rename_store()
+    scene.cluster.rename_store()
     scene.feed("b", BroadcastReceived(Subscribed()))
     scene.run(but=[("received", "a")])
-    scene.stage.hosts["a"].record_messages = ()
+    scene.cluster.hosts["a"].record_messages = ()
     scene.feed(
         "a", BroadcastReceived(Subscribed())
     )  # the subscription to the members did not break
     scene.run(15.0)
-    assert scene.record.identity == scene.stage.store.identity
+    assert scene.record.identity == scene.cluster.store.identity
 
 
 def test_the_heartbeat_reveals_an_unannounced_verification():
     scene = Scene()
     scene.slow("received")
-    scene.stage.rename_store()
+    scene.cluster.rename_store()
     scene.feed("b", BroadcastReceived(Subscribed()))
     scene.run(but=[("received", "a"), ("received", "c")])
     for name in "ac":
-        scene.stage.hosts[name].record_messages = ()
+        scene.cluster.hosts[name].record_messages = ()
     scene.run(15.0)
-    assert scene.record.identity == scene.stage.store.identity
+    assert scene.record.identity == scene.cluster.store.identity
 
 
 def fired(scene, name, timer):
-    planned = scene.stage.hosts[name].timers[timer]
+    planned = scene.cluster.hosts[name].timers[timer]
     return TimerFired(planned.timer, planned.token)
 
 

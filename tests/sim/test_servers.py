@@ -3,7 +3,7 @@
 from peerupgrade.core.messages.locks import AcquireLock, LockReply
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.messages.requests import Init, SetHold
-from peerupgrade.sim.servers import REPLICA_LAG_S, SimStore
+from peerupgrade.sim.redis_servers import REPLICA_LAG_S, SimStore
 
 
 def formed():

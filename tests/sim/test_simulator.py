@@ -15,8 +15,8 @@ from peerupgrade.core.messages.effects import Persist, PersistedState
 from peerupgrade.errors import ExitCode
 from peerupgrade.sim.campaign import Campaign, run_seeds
 from peerupgrade.sim.faults import FAULTS
-from peerupgrade.sim.plan import draw_config
-from peerupgrade.sim.run import run_seed, shrink_seed
+from peerupgrade.sim.seed_plan import draw_config
+from peerupgrade.sim.seed_run import run_seed, shrink_seed
 from peerupgrade.sim.world import World
 from tests.support.waiting import wait_until
 
@@ -105,7 +105,9 @@ def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
 
 
 def test_the_same_seed_is_the_same_run_in_every_process():
-    command = "from peerupgrade.sim.run import run_seed; print(run_seed(7, tracing=True).digest)"
+    command = (
+        "from peerupgrade.sim.seed_run import run_seed; print(run_seed(7, tracing=True).digest)"
+    )
     digests = {
         subprocess.run(
             [sys.executable, "-c", command],
@@ -131,7 +133,7 @@ def test_a_machine_saves_states_in_order(seed):
     machine = world.add("a", 0)
     for number in range(20):
         world._persist(machine, Persist(PersistedState(str(number))))
-    while world.agenda.step(1.0):
+    while world.agenda.run_next(1.0):
         pass
     assert machine.disk == PersistedState("19")
 

@@ -18,7 +18,7 @@ from peerupgrade.cli.terminal.show import print_message, print_table, print_valu
 from peerupgrade.errors import ConfigError, ExitCode
 
 if TYPE_CHECKING:
-    from peerupgrade.sim.explorer.explore import Result
+    from peerupgrade.sim.explorer.search import Result
 
 
 @command("explore", prints="cli.outputs:Explorations")
@@ -53,7 +53,7 @@ def explore(
         peerupgrade explore --world "in place"
         peerupgrade explore
     """
-    from peerupgrade.sim.explorer.explore import WORLDS, explore_all
+    from peerupgrade.sim.explorer.search import WORLDS, explore_all
 
     unknown = [name for name in world or () if name not in WORLDS]
     if unknown:
@@ -108,7 +108,7 @@ def _with_violations(
     searched: Iterable[tuple[str, Result]], *, json: bool
 ) -> Iterable[tuple[str, Result]]:
     """Pass results on, and print violations immediately."""
-    from peerupgrade.sim.explorer.explore import story
+    from peerupgrade.sim.explorer.search import story
 
     for name, result in searched:
         if result.problem:

@@ -20,7 +20,7 @@ from peerupgrade.errors import ConfigError, ExitCode
 
 if TYPE_CHECKING:
     from peerupgrade.sim.campaign import Campaign
-    from peerupgrade.sim.run import SeedResult
+    from peerupgrade.sim.seed_run import SeedResult
 
 _ENOUGH_SEEDS = 1000  # with at least this many, a fault that never occurred is a failure
 _SHOWN_FAILURES = 5
@@ -55,7 +55,7 @@ def sim(
         peerupgrade sim --seed 7
     """
     from peerupgrade.sim.campaign import Campaign, run_seeds
-    from peerupgrade.sim.run import run_seed
+    from peerupgrade.sim.seed_run import run_seed
 
     if seed is not None:
         outcome = run_seed(seed, nodes, tracing=True, keep=_numbers(only))
@@ -118,7 +118,7 @@ def _print(campaign: Campaign) -> None:
 
 
 def _report_failure(failed: SeedResult, nodes: int, story: TextIO) -> None:
-    from peerupgrade.sim.run import shrink_seed
+    from peerupgrade.sim.seed_run import shrink_seed
 
     print_message(f"{failed.problem}")
     print_message(f"reproduce: python -m peerupgrade sim --seed {failed.seed} --nodes {nodes}")

@@ -18,7 +18,8 @@ from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.raising.blockers import next_acting
 from peerupgrade.sim.checks.coverage import Coverage
-from peerupgrade.sim.checks.holds import HoldCheck
+from peerupgrade.sim.checks.hold_check import HoldCheck
+from peerupgrade.sim.checks.hook_check import HookCheck
 from peerupgrade.sim.checks.judging import (
     check_commit,
     check_completion,
@@ -26,14 +27,13 @@ from peerupgrade.sim.checks.judging import (
     check_operating,
     require,
 )
-from peerupgrade.sim.checks.records import RecordCheck, changes_records
+from peerupgrade.sim.checks.record_check import RecordCheck, changes_records
 from peerupgrade.sim.checks.registrations import Registrations
-from peerupgrade.sim.checks.rollouts import RolloutCheck
-from peerupgrade.sim.checks.steps import StepCheck
+from peerupgrade.sim.checks.rollout_check import RolloutCheck
 from peerupgrade.sim.machines import observed
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 _DECIDED_WITHIN_MS = 1000  # before the store executes the commit
 
@@ -56,7 +56,7 @@ class Checker:
     registrations: Registrations = field(default_factory=Registrations)
     records: RecordCheck = field(default_factory=RecordCheck)
     holds: HoldCheck = field(init=False)
-    steps: StepCheck = field(init=False)
+    hooks: HookCheck = field(init=False)
     rollouts: RolloutCheck = field(init=False)
     raises: int = 0
     epochs: dict[tuple[str, int], str] = field(default_factory=dict)
@@ -73,7 +73,7 @@ class Checker:
 
     def __post_init__(self) -> None:
         self.holds = HoldCheck(self.coverage)
-        self.steps = StepCheck(self.coverage)
+        self.hooks = HookCheck(self.coverage)
         self.rollouts = RolloutCheck(self.coverage)
 
     @property
@@ -212,7 +212,7 @@ class Checker:
     def _writes_lost(self, world: Kernel) -> None:
         store = world.store
         self.registrations.writes_lost(store)
-        self.steps.writes_lost(store)
+        self.hooks.writes_lost(store)
         self.records.writes_lost(world.data_stores)
         self.operated_since_loss.clear()
         for machine in world.machines.values():
@@ -245,7 +245,7 @@ class Checker:
             case requests.Claim(token=token), Claimed(epoch=epoch):
                 self._claimed(world, store, epoch, token)
             case requests.SaveStep(), _ if is_current:
-                self.steps.observe(store, request, reply)
+                self.hooks.observe(store, request, reply)
             case requests.SetHold() | requests.ReleaseHold(), _:
                 self.holds.observe(store, request, reply)
             case requests.Report(
@@ -264,7 +264,7 @@ class Checker:
         require(invariants.epoch_given_once(self.epochs, generation, epoch, token))
         self.epochs[generation, epoch] = token
         if store is world.store:  # an abandoned primary may give higher ones
-            self.steps.newest_epoch = epoch
+            self.hooks.newest_epoch = epoch
         for machine in world.machines.values():
             node = machine.node
             if node is not None and node.mastership.holding and node.mastership.token != token:
@@ -292,7 +292,7 @@ class Checker:
         if was is not None and record.acting is not None and record.acting > was:
             self._raised(world, store, record.acting)
             job = Job(StepPhase.BEFORE, was, record.acting)
-            self.steps.require_job_done(store, job, store_lost=self.store_lost)
+            self.hooks.require_job_done(store, job, store_lost=self.store_lost)
         self._check_decision(world, served, record, kind)
 
     def _check_freeze(
@@ -317,7 +317,7 @@ class Checker:
             case DecisionKind.FORMED:
                 self.records.writes_lost(world.data_stores)  # of a cluster that is gone
             case DecisionKind.FLOOR:
-                self.steps.floor_raised(store)
+                self.hooks.floor_raised(store)
                 if any(map(world.is_unreachable, self.registrations.known_machines(world))):
                     self.coverage.note("S13")
             case DecisionKind.FLOOR_WITHDRAWN:
@@ -334,7 +334,7 @@ class Checker:
                 self._check_layout(world, record)
             case DecisionKind.CONVERTED if before is not None and before.data and record.data:
                 job = Job(StepPhase.MIGRATION, before.data, record.data)
-                self.steps.require_job_done(store, job, store_lost=self.store_lost)
+                self.hooks.require_job_done(store, job, store_lost=self.store_lost)
             case DecisionKind.COMPLETED:
                 self._completed(store, record)
             case DecisionKind.TURN_GIVEN:

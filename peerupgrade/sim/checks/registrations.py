@@ -17,7 +17,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.observed import StoreServed
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 _INFORMED_S = (
     3.0  # a node that was cut off learns within this time what it missed, time-outs included

@@ -1,4 +1,4 @@
-"""How each field of the core's types counts when two stages are compared.
+"""How each field of the core's types counts when two clusters are compared.
 
 A version or a flag counts by its value. A revision or an epoch counts only by how it compares with
 others, a token only by what equals it, and a time in the past not at all.
@@ -124,8 +124,8 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         NodeConfig.scheme, Membership.failure, Membership.contracted, Persistence.failures,
         Master._awaited_member, Master._since_ms,
     ),
-    # Texts and times for people, identities (the nodes of a stage are interchangeable), settings
-    # that never differ, shared data and slots (a stage has none), and what the fingerprint adds in
+    # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
+    # that never differ, shared data and slots (there are none), and what the fingerprint adds in
     # another way.
     Domain.IGNORED: (
         ClusterRecord.master, ClusterRecord.floor_revision, ClusterRecord.floor_at_ms,
@@ -213,6 +213,6 @@ def _domain_of(kind: type, name: str, annotation: str) -> Domain:
     if domain is None and _AMBIGUOUS.intersection(re.findall(r"\w+", annotation)):
         raise TypeError(
             f"add {kind.__name__}.{name} ({annotation}) to the table in {__name__}: how does it"
-            " count when two stages are compared?"
+            " count when two clusters are compared?"
         )
     return Domain.VALUE if domain is None else domain

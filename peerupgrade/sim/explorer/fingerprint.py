@@ -1,8 +1,8 @@
-"""Canonical fingerprints: equal for stages that no node and no store could tell apart.
+"""Canonical fingerprints: equal for clusters that no node and no store could tell apart.
 
-Theory of operation: a stage is flattened into plain values and into values of a few *domains* (see
-`domains`), where only comparisons matter. In a domain the values are replaced by small numbers that
-compare alike, so that two histories which led to the same situation have one fingerprint:
+Theory of operation: a cluster is flattened into plain values and into values of a few *domains*
+(see `domains`), where only comparisons matter. In a domain the values are replaced by small numbers
+that compare alike, so that two histories which led to the same situation have one fingerprint:
 
     REVISION      ranks; from the store's own revision on, the distance from it
     RAISE, FLOOR  the revisions of a raise and of an admission floor: ranks among their kind
@@ -18,7 +18,7 @@ compare alike, so that two histories which led to the same situation have one fi
                   ranks among those of one machine
     NAME          tokens, generations, server processes: numbered as they appear
 
-Each machine is flattened without its name, and the machines are sorted by the result, so stages
+Each machine is flattened without its name, and the machines are sorted by the result, so clusters
 that differ only in which node is which have one fingerprint, too.
 """
 # ruff: noqa: SLF001 - two nodes are the same only if their private state is
@@ -45,11 +45,11 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.store import StoreState
 from peerupgrade.sim.explorer.domains import Domain, compared_fields
-from peerupgrade.sim.explorer.host import SOON_S, Host
-from peerupgrade.sim.explorer.stage import Stage
+from peerupgrade.sim.explorer.manual_cluster import ManualCluster
+from peerupgrade.sim.explorer.manual_host import SOON_S, Host
 
 _UNCHANGED = frozenset((int, bool, str, type(None)))
-# Immutable values that many stages share: flattened once.
+# Immutable values that many clusters share: flattened once.
 _SHARED = frozenset((ClusterRecord, Member, View, PersistedState, Snapshot, Tombstone))
 _CACHED_MAX = 100_000
 # Timers that fire by the clock alone, and that every node has which needs one.
@@ -131,10 +131,10 @@ def _flatten_once(value: object) -> _Flat:
     return flat
 
 
-# --- the parts of a stage -------------------------------------------------------------------------
+# --- the parts of a cluster -----------------------------------------------------------------------
 
 
-def _flatten_host(stage: Stage, host: Host) -> _Flat:
+def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
     """What a machine knows and waits for, without its name."""
     flat = _Flat()
     flat.add(host.installed)
@@ -154,7 +154,7 @@ def _flatten_host(stage: Stage, host: Host) -> _Flat:
         (host.saving, host.preparing, host.watching, host.record_messages, host.member_messages)
     )
     if host.node is not None:
-        _add_node(flat, stage, host, host.node)
+        _add_node(flat, cluster, host, host.node)
     return flat
 
 
@@ -170,8 +170,8 @@ def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
             return node.master._calls == call
 
 
-def _add_node(flat: _Flat, stage: Stage, host: Host, node: NodeCore) -> None:
-    membership, now_s = node.membership, stage.clock_s
+def _add_node(flat: _Flat, cluster: ManualCluster, host: Host, node: NodeCore) -> None:
+    membership, now_s = node.membership, cluster.clock_s
     flat.add_fields(membership)
     reported = membership.registration.reported
     flat.add((reported.membership, reported.operating, reported.failure))
@@ -235,64 +235,68 @@ def _snapshots(host: Host) -> list[Snapshot]:
     return found
 
 
-# --- the whole stage ------------------------------------------------------------------------------
+# --- the whole cluster ----------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class Remarks:
-    """The part of a stage's state that only its observer has, see `ghost`."""
+    """The part of a cluster's state that only its observer has, see `observer`."""
 
     of_hosts: Mapping[str, tuple[str | int, ...]]
     plain: tuple[str | int, ...]
     orders: tuple[tuple[int, int], ...]  # epoch and revision
 
 
-def fingerprint(stage: Stage, remarks: Remarks, *, lagging: bool) -> bytes:
-    """Return 16 bytes that are equal for stages which behave alike from now on.
+def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> bytes:
+    """Return 16 bytes that are equal for clusters which behave alike from now on.
 
     Args:
-        stage: a stage without leases, and with one lock server.
+        cluster: a cluster without leases, and with one lock server.
         remarks: what the observer remembers.
         lagging: True while the store's copy may still take over.
     """
-    assert not stage.config.lease_s
-    assert stage.config.lock_servers == 1
-    states = [stage.store.state] + ([stage.store.copy] if lagging else [])
+    assert not cluster.config.lease_s
+    assert cluster.config.lock_servers == 1
+    states = [cluster.store.state] + ([cluster.store.copy] if lagging else [])
     whole = _Flat()
     for state in states:
-        whole.extend(_flatten_store(state, stage.store.identity))
-    whole.plain += [stage.store.replica_up, *remarks.plain]
-    whole.mark(Domain.NAME, stage.store.identity)
+        whole.extend(_flatten_store(state, cluster.store.identity))
+    whole.plain += [cluster.store.replica_up, *remarks.plain]
+    whole.mark(Domain.NAME, cluster.store.identity)
     for epoch, revision in remarks.orders:
         whole.mark(Domain.EPOCH, epoch)
         whole.mark(Domain.REVISION, revision)
-    parts = {name: _own_part(stage, host, states, remarks) for name, host in stage.hosts.items()}
-    write = _Writer(stage, states, [whole, *parts.values(), *_copied(stage, list(parts))])
+    parts = {
+        name: _own_part(cluster, host, states, remarks) for name, host in cluster.hosts.items()
+    }
+    write = _Writer(cluster, states, [whole, *parts.values(), *_copied(cluster, list(parts))])
     rows = {name: write.row(part) for name, part in parts.items()}
     order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _Names()(parts[name])), 2))
-    copied, names = _copied(stage, order), _Names()
+    copied, names = _copied(cluster, order), _Names()
     numbered = [names(flat) for flat in (whole, *(parts[name] for name in order), *copied)]
     written = [write.row(whole), *(rows[name] for name in order), *map(write.row, copied), numbered]
     return blake2b(marshal.dumps(written, 2), digest_size=16).digest()
 
 
-def _own_part(stage: Stage, host: Host, states: Sequence[StoreState], remarks: Remarks) -> _Flat:
+def _own_part(
+    cluster: ManualCluster, host: Host, states: Sequence[StoreState], remarks: Remarks
+) -> _Flat:
     """Everything about one machine, wherever it is known."""
     part = _Flat()
     part.plain += remarks.of_hosts[host.name]
     if host.flat is None:
-        host.flat = _flatten_host(stage, host)
+        host.flat = _flatten_host(cluster, host)
     part.extend(host.flat)
     for state in states:
         part.extend(_flatten_registration(state, host.name))
     timer = host.timers.get(Timer.CONTEND)
-    if timer is not None and not stage.lock_held:
-        part.plain.append(timer.at_s <= stage.clock_s + SOON_S)
+    if timer is not None and not cluster.lock_held:
+        part.plain.append(timer.at_s <= cluster.clock_s + SOON_S)
     reached = min(state.record.revision if state.record else 0 for state in states)
     membership = host.node.membership if host.node is not None else None
     for saved in (host.disk, host.saving, membership.persisted_state if membership else None):
         if saved is not None and saved.record is not None:
-            passed = saved.record.revision <= reached and not _is_under_way(stage)
+            passed = saved.record.revision <= reached and not _is_under_way(cluster)
             part.extend(_outline(saved.record) if passed else _flatten_once(saved.record))
     _rank(part, Domain.INCARNATION)
     _rank(part, Domain.REQUEST, needless=not host.asked)  # a later one is higher anyway
@@ -320,11 +324,11 @@ def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
         part.domains[place], part.values[place] = Domain.RANKED, rank
 
 
-def _is_under_way(stage: Stage) -> bool:
+def _is_under_way(cluster: ManualCluster) -> bool:
     """True if a message is on its way to a node: it may bring what the store has passed."""
     return any(
         host.record_messages or host.member_messages or host.replies
-        for host in stage.hosts.values()
+        for host in cluster.hosts.values()
     )
 
 
@@ -339,11 +343,11 @@ def _outline(record: ClusterRecord) -> _Flat:
     return flat
 
 
-def _copied(stage: Stage, order: Sequence[str]) -> list[_Flat]:
+def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
     """What masters know of the members, with the machines in the given order."""
-    flats, known = [], stage.store.state.members
+    flats, known = [], cluster.store.state.members
     for name in order:
-        host, flat = stage.hosts[name], _Flat()
+        host, flat = cluster.hosts[name], _Flat()
         for snapshot in _snapshots(host):
             members = snapshot.members
             if len(members) == len(known) and all(known.get(k) is v for k, v in members.items()):
@@ -356,7 +360,7 @@ def _copied(stage: Stage, order: Sequence[str]) -> list[_Flat]:
         changes = (*received, *host.member_messages)
         flat.plain += [order.index(m.id) for m in changes if isinstance(m, MemberChanged)]
         told = master.acknowledged if master is not None else ()
-        record = stage.store.state.record
+        record = cluster.store.state.record
         flat.plain += [
             _acknowledged(messages, record, order) for messages in (told, host.member_messages)
         ]
@@ -384,9 +388,11 @@ _Renumbering = Callable[[Any], int]
 
 
 class _Writer:
-    """Replaces the values of a stage's domains by small numbers that compare alike."""
+    """Replaces the values of a cluster's domains by small numbers that compare alike."""
 
-    def __init__(self, stage: Stage, states: Sequence[StoreState], flats: Sequence[_Flat]) -> None:
+    def __init__(
+        self, cluster: ManualCluster, states: Sequence[StoreState], flats: Sequence[_Flat]
+    ) -> None:
         found: dict[Domain, set[int]] = {domain: set() for domain in Domain}
         for flat in flats:
             for domain, value in zip(flat.domains, flat.values, strict=True):
@@ -397,8 +403,8 @@ class _Writer:
         records = [state.record for state in states if state.record is not None]
         revision = min((record.revision for record in records), default=0)
         epoch = min((record.epoch for record in records), default=0)
-        apart = _is_under_way(stage)
-        members, now_ms = stage.store.state.members_revision, stage.store_now_ms
+        apart = _is_under_way(cluster)
+        members, now_ms = cluster.store.state.members_revision, cluster.store_now_ms
         verifications = _ranks({-1, 0} | found[Domain.VERIFIED] | found[Domain.VERIFICATION])
         running = found[Domain.VERIFICATION] - {0}
         numbers: Mapping[Domain, _Renumbering] = {

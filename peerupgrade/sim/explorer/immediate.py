@@ -1,7 +1,7 @@
 """Partial-order reduction: the events that happen immediately instead of in every possible order.
 
-`StageConfig.immediate` names them. Each is an event that nobody else can notice, or one whose delay
-is the same as the delay of what led to it.
+`ClusterConfig.immediate` names them. Each is an event that nobody else can notice, or one whose
+delay is the same as the delay of what led to it.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from collections.abc import Set as AbstractSet
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews, RecordChanged
 from peerupgrade.core.store import StoreState
-from peerupgrade.sim.explorer.host import Host, StageEvent
+from peerupgrade.sim.explorer.manual_host import Host, Move
 
 
 def immediate_event(
     host: Host, kinds: AbstractSet[str], store: StoreState, clock_s: float
-) -> StageEvent | None:
+) -> Move | None:
     """Return an event of a host that must not wait, if there is one."""
     if not host.awake:
         return None
@@ -25,7 +25,7 @@ def immediate_event(
             return event
     for index, asked in enumerate(host.asked):
         if asked.life == host.life and _is_immediate_request(asked.call.request, kinds, store):
-            return StageEvent("store", host.name, index)
+            return Move("store", host.name, index)
     return None
 
 

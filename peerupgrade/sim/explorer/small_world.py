@@ -1,4 +1,4 @@
-"""Small worlds: a stage, an observer, and the faults that may still strike.
+"""Small worlds: a cluster, an observer, and the faults that may still strike.
 
 Theory of operation: a world begins as a cluster that has formed and settled at the first version.
 `moves` lists everything that can happen next: what is under way, what operators do (they give every
@@ -44,9 +44,9 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.explorer.fingerprint import fingerprint
-from peerupgrade.sim.explorer.ghost import Ghost, judge, writes_lost
-from peerupgrade.sim.explorer.host import Host, StageEvent
-from peerupgrade.sim.explorer.stage import Journal, Stage, StageConfig
+from peerupgrade.sim.explorer.manual_cluster import ClusterConfig, Journal, ManualCluster
+from peerupgrade.sim.explorer.manual_host import Host, Move
+from peerupgrade.sim.explorer.observer import Observer, judge, writes_lost
 
 _WAIT_S = 6.0  # longer than the quarantine, and than the lock
 _EXTEND_S = 1.0
@@ -126,47 +126,47 @@ class Config:
 
 @dataclass(slots=True)
 class SmallWorld:
-    """A stage, the observer's ghost state, and the faults that are left."""
+    """A cluster, its observer, and the faults that are left."""
 
     config: Config
-    stage: Stage
-    ghost: Ghost
+    cluster: ManualCluster
+    observer: Observer
     faults: Faults
     lagging: bool = False
 
     @property
     def key(self) -> bytes:
         """Equal for worlds that behave alike from now on, given the same faults."""
-        return fingerprint(self.stage, self.ghost.remarks(self.stage), lagging=self.lagging)
+        return fingerprint(self.cluster, self.observer.remarks(self.cluster), lagging=self.lagging)
 
     @property
     def is_complete(self) -> bool:
         """True once every node operates at the newest version, and nothing is left to do."""
-        record, operating = self.stage.store.verified_record, self.stage.operating()
+        record, operating = self.cluster.store.verified_record, self.cluster.operating()
         newest = parse_version(self.config.versions[-1])
         return (
             record is not None
             and record.acting == record.data == newest
             and record.upgrade is None
-            and len(operating) == len(self.stage.hosts)
+            and len(operating) == len(self.cluster.hosts)
             and all(node.version == newest for node in operating)
         )
 
     # --- what can happen next ---------------------------------------------------------------------
 
-    def moves(self) -> list[StageEvent]:
+    def moves(self) -> list[Move]:
         """Return everything that can happen next."""
-        events = [event for event in self.stage.possible() if not self._is_by_clock(event)]
+        events = [event for event in self.cluster.possible() if not self._is_by_clock(event)]
         moves = [*events, *self._operator_moves(), *self._fault_moves()]
         if self.lagging:
             return self._moves_before_loss(moves)
-        hosts = self.stage.hosts
+        hosts = self.cluster.hosts
         busy = any(hosts[event.host].node is not None for event in events)
         if not busy and self._awaits_clock():
-            moves.append(StageEvent("wait", ""))
+            moves.append(Move("wait", ""))
         return moves
 
-    def _moves_before_loss(self, moves: list[StageEvent]) -> list[StageEvent]:
+    def _moves_before_loss(self, moves: list[Move]) -> list[Move]:
         """Return the moves that matter while the store loses writes.
 
         The first one must write something: a move that writes nothing could as well have happened
@@ -179,66 +179,64 @@ class SmallWorld:
             return moves
         return [move for move in moves if move.kind in (*_WRITES_NOTHING, "switched", "lose")]
 
-    def _is_by_clock(self, event: StageEvent) -> bool:
+    def _is_by_clock(self, event: Move) -> bool:
         """True for timers that make no difference unless seconds pass."""
         if event.timer is Timer.CONTEND:
-            return self.stage.lock_held
+            return self.cluster.lock_held
         return event.timer in _BY_THE_CLOCK
 
     def _awaits_clock(self) -> bool:
         """True if something continues only when time passes."""
-        now_ms, state = self.stage.store_now_ms, self.stage.store.state
+        now_ms, state = self.cluster.store_now_ms, self.cluster.store.state
         if now_ms < state.quarantine_until_ms:
             return True
-        for host in self.stage.hosts.values():
+        for host in self.cluster.hosts.values():
             if host.awake and any(timer not in _BY_THE_CLOCK for timer in host.timers):
                 return True
         return False
 
-    def _operator_moves(self) -> Iterator[StageEvent]:
+    def _operator_moves(self) -> Iterator[Move]:
         newest = parse_version(self.config.versions[-1])
-        for host in self.stage.hosts.values():
+        for host in self.cluster.hosts.values():
             if host.node is None:
-                yield StageEvent("start", host.name)
+                yield Move("start", host.name)
                 if host.stopped and self._before(host) is not None:
-                    yield StageEvent("put back", host.name)
+                    yield Move("put back", host.name)
             elif host.installed < newest and not host.paused and self._may_upgrade(host):
-                yield StageEvent(
-                    "replace in place" if self.config.in_place else "replace", host.name
-                )
+                yield Move("replace in place" if self.config.in_place else "replace", host.name)
             if self.faults.put_backs and host.awake and self._before(host) is not None:
-                yield StageEvent("stop", host.name)
+                yield Move("stop", host.name)
 
     def _may_upgrade(self, host: Host) -> bool:
         """True if a careful operator, who skips no version, would upgrade the node now."""
-        record = self.stage.store.state.record
+        record = self.cluster.store.state.record
         return record is not None and record.acting is not None and host.installed <= record.acting
 
-    def _fault_moves(self) -> Iterator[StageEvent]:
+    def _fault_moves(self) -> Iterator[Move]:
         faults = self.faults
-        for host in self.stage.hosts.values():
+        for host in self.cluster.hosts.values():
             if host.node is None:
                 continue
             if faults.crashes:
-                yield StageEvent("crash", host.name)
+                yield Move("crash", host.name)
                 for which in range(0 if self.config.grain is Grain.FINE else len(host.asked)):
-                    yield StageEvent("crash unanswered", host.name, which)
+                    yield Move("crash unanswered", host.name, which)
             if host.paused:
-                yield StageEvent("resume", host.name)
+                yield Move("resume", host.name)
             elif faults.pauses:
-                yield StageEvent("pause", host.name)
+                yield Move("pause", host.name)
             if host.stalled:
-                yield StageEvent("unstall", host.name)
+                yield Move("unstall", host.name)
             elif faults.stalls:
-                yield StageEvent("stall", host.name)
+                yield Move("stall", host.name)
         if self.lagging and self._lost_writes():
-            yield StageEvent("lose", "")
+            yield Move("lose", "")
         elif faults.losses and not self.lagging:
-            yield StageEvent("lag", "")
+            yield Move("lag", "")
 
     def _lost_writes(self) -> int:
         """Return the number of revisions that a loss would take."""
-        state, kept = self.stage.store.state, self.stage.store.copy
+        state, kept = self.cluster.store.state, self.cluster.store.copy
         assert state.record is not None
         assert kept.record is not None
         members = state.members_revision - kept.members_revision
@@ -265,144 +263,144 @@ class SmallWorld:
 
     # --- moves ------------------------------------------------------------------------------------
 
-    def after(self, move: StageEvent) -> tuple[SmallWorld, Journal]:
+    def after(self, move: Move) -> tuple[SmallWorld, Journal]:
         """Return the world after a move, and what happened in it.
 
         Raises:
             ViolationError: an invariant does not hold in it.
         """
         world = copy(self)
-        world.stage = self.stage.clone()
+        world.cluster = self.cluster.clone()
         world.do(move)
-        journal = world.stage.take_journal()
-        world.ghost = judge(world.stage, world.ghost, journal)
+        journal = world.cluster.take_journal()
+        world.observer = judge(world.cluster, world.observer, journal)
         return world, journal
 
-    def do(self, move: StageEvent) -> None:
+    def do(self, move: Move) -> None:
         """Make a move in this world."""
-        stage, name = self.stage, move.host
+        cluster, name = self.cluster, move.host
         match move.kind:
             case "start":
-                stage.start(name)
-                if stage.hosts[name].saving is not None:  # a crash before that is like no start
-                    stage.do(StageEvent("saved", name))
+                cluster.start(name)
+                if cluster.hosts[name].saving is not None:  # a crash before that is like no start
+                    cluster.do(Move("saved", name))
             case "replace":
-                stage.kill(name, lose_requests=self.config.grain is not Grain.FINE)
-                stage.install(name, *self._next(stage.hosts[name]))
+                cluster.kill(name, lose_requests=self.config.grain is not Grain.FINE)
+                cluster.install(name, *self._next(cluster.hosts[name]))
                 if self.config.swift:
-                    self.do(StageEvent("start", name))
+                    self.do(Move("start", name))
             case "replace in place":
-                installed, lowest = self._next(stage.hosts[name])
-                stage.install(name, installed, lowest)
-                stage.feed(name, InstalledChanged(installed, lowest))
+                installed, lowest = self._next(cluster.hosts[name])
+                cluster.install(name, installed, lowest)
+                cluster.feed(name, InstalledChanged(installed, lowest))
             case "stop":
                 self._spend("put_backs")
-                stage.feed(name, Stop(leave=False))
+                cluster.feed(name, Stop(leave=False))
             case "put back":
-                before = self._before(stage.hosts[name])
+                before = self._before(cluster.hosts[name])
                 assert before is not None
-                stage.install(name, *before)
-                self.do(StageEvent("start", name))
+                cluster.install(name, *before)
+                self.do(Move("start", name))
             case "wait":
                 self._wait()
             case _:
                 self._strike_or_deliver(move)
 
-    def _strike_or_deliver(self, move: StageEvent) -> None:
-        stage, name = self.stage, move.host
+    def _strike_or_deliver(self, move: Move) -> None:
+        cluster, name = self.cluster, move.host
         match move.kind:
             case "crash":
                 self._spend("crashes")
-                stage.kill(name, lose_requests=self.config.grain is not Grain.FINE)
+                cluster.kill(name, lose_requests=self.config.grain is not Grain.FINE)
             case "crash unanswered":
                 self._spend("crashes")
-                stage.kill(name)
-                stage.do(StageEvent("store", name, move.which))
+                cluster.kill(name)
+                cluster.do(Move("store", name, move.which))
             case "pause":
                 self._spend("pauses")
-                stage.pause(name)
+                cluster.pause(name)
             case "resume":
-                stage.resume(name)
+                cluster.resume(name)
             case "stall":
                 self._spend("stalls")
-                stage.stall(name)
+                cluster.stall(name)
             case "unstall":
-                stage.unstall(name)
+                cluster.unstall(name)
             case "lag":
                 self._spend("losses")
                 self.lagging = True
-                stage.replicate()
-                stage.cut_replica()
+                cluster.replicate()
+                cluster.cut_replica()
             case "lose":
                 self.lagging = False
-                stage.fail_over()
-                self.ghost = writes_lost(stage, self.ghost)
+                cluster.fail_over()
+                self.observer = writes_lost(cluster, self.observer)
             case _:
-                stage.do(move)
+                cluster.do(move)
 
     def _spend(self, fault: str) -> None:
         self.faults = replace(self.faults, **{fault: getattr(self.faults, fault) - 1})
 
     def _wait(self) -> None:
         """Let seconds pass. A running master stays master."""
-        stage = self.stage
-        stage.drop_orphaned_requests()
+        cluster = self.cluster
+        cluster.drop_orphaned_requests()
         for _ in range(round(_WAIT_S / _EXTEND_S)):
-            stage.pass_time(_EXTEND_S)
-            for name, host in list(stage.hosts.items()):
+            cluster.pass_time(_EXTEND_S)
+            for name, host in list(cluster.hosts.items()):
                 if host.awake and Timer.EXTEND in host.timers:
-                    stage.do(StageEvent("timer", name, timer=Timer.EXTEND))
-        for name, host in list(stage.hosts.items()):
+                    cluster.do(Move("timer", name, timer=Timer.EXTEND))
+        for name, host in list(cluster.hosts.items()):
             for timer in _POLLS:
-                if host.awake and timer in stage.hosts[name].timers:
-                    stage.do(StageEvent("timer", name, timer=timer))
+                if host.awake and timer in cluster.hosts[name].timers:
+                    cluster.do(Move("timer", name, timer=timer))
 
 
 def formed(config: Config) -> SmallWorld:
     """Return a cluster that has settled at the first version."""
-    stage_config = StageConfig(
+    cluster_config = ClusterConfig(
         hosts=config.nodes,
         with_replica=config.with_replica,
         immediate=_IMMEDIATE[config.grain],
     )
-    stage = Stage(stage_config)
+    cluster = ManualCluster(cluster_config)
     first = parse_version(config.versions[0])
     for index in range(config.nodes):
-        stage.add(f"n{index + 1}", first, first)
-        stage.start(f"n{index + 1}")
-    stage.live(10.0)
-    assert len(stage.operating()) == config.nodes
-    stage.replicate()
+        cluster.add(f"n{index + 1}", first, first)
+        cluster.start(f"n{index + 1}")
+    cluster.live(10.0)
+    assert len(cluster.operating()) == config.nodes
+    cluster.replicate()
     if config.probation:
-        _roll_out(stage, config)
+        _roll_out(cluster, config)
     if config.begins_before:
-        _advance(stage, config)
-    stage.take_journal()
-    return SmallWorld(config, stage, Ghost.of(stage), config.faults)
+        _advance(cluster, config)
+    cluster.take_journal()
+    return SmallWorld(config, cluster, Observer.of(cluster), config.faults)
 
 
-def _roll_out(stage: Stage, config: Config) -> None:
+def _roll_out(cluster: ManualCluster, config: Config) -> None:
     """Start a rollout with a probation that leaves the upgrades to operators."""
-    record, version = stage.store.state.record, parse_version(config.versions[1])
+    record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None
     strategy = Strategy(probation_ms=_PROBATION_MS)
-    rollout = Rollout("1.1", version, "", "", 0, strategy, skipped=tuple(stage.hosts))
-    stage.operate(SetRollout(record.revision, rollout, "rollout", "", ""))
+    rollout = Rollout("1.1", version, "", "", 0, strategy, skipped=tuple(cluster.hosts))
+    cluster.operate(SetRollout(record.revision, rollout, "rollout", "", ""))
 
 
-def _advance(stage: Stage, config: Config) -> None:
+def _advance(cluster: ManualCluster, config: Config) -> None:
     """Install the second version everywhere, and stop before the configured commit."""
     before, installed = (parse_version(text) for text in config.versions[:2])
-    for name in stage.hosts:
-        stage.install(name, installed, before)
-        stage.feed(name, InstalledChanged(installed, before))
+    for name in cluster.hosts:
+        cluster.install(name, installed, before)
+        cluster.feed(name, InstalledChanged(installed, before))
 
-    def may_happen(event: StageEvent) -> bool:
+    def may_happen(event: Move) -> bool:
         if event.kind != "store":
             return event.timer is None
-        request = stage.hosts[event.host].asked[event.which].call.request
+        request = cluster.hosts[event.host].asked[event.which].call.request
         return not isinstance(request, Commit) or request.kind != config.begins_before
 
-    while (event := next(filter(may_happen, stage.possible()), None)) is not None:
-        stage.do(event)
-    assert any(host.asked for host in stage.hosts.values())
+    while (event := next(filter(may_happen, cluster.possible()), None)) is not None:
+        cluster.do(event)
+    assert any(host.asked for host in cluster.hosts.values())

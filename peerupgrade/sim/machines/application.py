@@ -149,6 +149,6 @@ def _converted(
     if fails:
         return requests.Conversion(key, record.format, record.stamp, error="the codec failed")
     versions = world.config.versions
-    steps = versions[versions.index(record.format) + 1 : versions.index(target) + 1]
-    payload = " ".join([record.payload.decode(), *steps]).encode()
+    passed = versions[versions.index(record.format) + 1 : versions.index(target) + 1]
+    payload = " ".join([record.payload.decode(), *passed]).encode()
     return requests.Conversion(key, record.format, record.stamp, payload)

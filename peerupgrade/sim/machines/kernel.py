@@ -26,7 +26,7 @@ from peerupgrade.sim.agenda import Agenda
 from peerupgrade.sim.crashpoints import deed
 from peerupgrade.sim.machines.machine import Machine, operating_node
 from peerupgrade.sim.machines.observed import InputHandled, Observed
-from peerupgrade.sim.servers import SimLockServer, SimStore
+from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
 _REPORT_ANSWERS = 3  # see `Kernel.expect_report`
 _HEALED_PAUSE_S_MAX = 4.0  # longer than a mastership, and several leave time to converge
@@ -38,7 +38,7 @@ class WorldConfig:
     """The size and the settings of a world.
 
     Attributes:
-        before, migrations: versions that programs have upgrade steps for, by phase.
+        before, migrations: versions that programs have hooks for, by phase.
         supervision: of the programs that agents run.
         gossip_s: seconds from one probe to the next; 0: no gossip.
         writes: whether programs have shared data. Only without it can the cluster downgrade.

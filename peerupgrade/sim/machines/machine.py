@@ -14,7 +14,7 @@ from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.node import NodeCore
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 STORE_TIMEOUT_S = 1.0  # for a request and its answer
 
@@ -102,7 +102,7 @@ class Machine:
         level: highest protocol level that the installed release of peerupgrade speaks.
         life: number of the process. Events for an earlier one are dropped.
         drift, drift_since_s, clock_was_s: pace of the clock, since when, and what it showed then.
-        callback_fails, step_fails, turn_fails: how many more times these fail.
+        callback_fails, hook_fails, step_fails: how many more times these fail.
         answers_due: answers after which the store must know what is installed, see
             `Kernel.expect_report`.
         older_unreported: older software was installed, and the store does not know it yet.
@@ -136,8 +136,8 @@ class Machine:
     clock_was_s: float = 1000.0
     callback_fails: int = 0
     callback_hangs_s: float = 0.0
+    hook_fails: int = 0
     step_fails: int = 0
-    turn_fails: int = 0
     answers_due: int = 0
     older_unreported: bool = False
     unhealthy: bool = False

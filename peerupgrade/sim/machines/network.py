@@ -17,7 +17,7 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import STORE_TIMEOUT_S, Machine
-from peerupgrade.sim.servers import SimLockServer, SimStore
+from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
 _T = TypeVar("_T")
 

@@ -10,7 +10,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.sim.machines.machine import Machine
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,13 +5,13 @@ Theory of operation: the nodes and the store's rules are the real ones. Everythi
 nothing happens by itself: `possible` lists what can happen next, and `do` makes one of it happen.
 Time stands still unless `pass_time` is called, so leases, quarantines and locks end only on demand.
 
-A stage is cheap to copy (`clone`): hosts and servers are shared until one of the copies changes
+A cluster is cheap to copy (`clone`): hosts and servers are shared until one of the copies changes
 them. The explorer uses it to go through every order, the tests to play one.
 
     store     a request reaches the store       saved     the state is on disk
     reply     its answer reaches the node       switched  the callbacks for a version have run
     lock      a request reaches a lock server   drained   operations at the older version have ended
-    voted     its answer reaches the node       prepared  the `before` steps have run
+    voted     its answer reaches the node       prepared  the `before` hooks have run
     received  a subscription delivers           stepped   a step of a node upgrade has run
     timer     a timer fires                     probed    the program's probes have answered
 """
@@ -36,10 +36,10 @@ from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.sim.explorer.host import Asked, Draws, Host, StageEvent, numbered
 from peerupgrade.sim.explorer.immediate import immediate_event, queue_newest
+from peerupgrade.sim.explorer.manual_host import Asked, Draws, Host, Move, numbered
 from peerupgrade.sim.machines.machine import operating_node
-from peerupgrade.sim.servers import SimLockServer, SimStore
+from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
 _T = TypeVar("_T")
 
@@ -48,8 +48,8 @@ _SETTLE_EVENTS_MAX = 2000
 
 
 @dataclass(frozen=True, slots=True)
-class StageConfig:
-    """The size and the settings of a stage.
+class ClusterConfig:
+    """The size and the settings of a cluster.
 
     Attributes:
         lock_servers: with a single one, which is the store, a lock request and its answer are one
@@ -100,10 +100,10 @@ class Journal:
 
 
 @dataclass(slots=True)
-class Stage:
+class ManualCluster:
     """The cluster. `hosts` and `store` are shared with clones: only the methods may change them."""
 
-    config: StageConfig
+    config: ClusterConfig
     hosts: dict[str, Host] = field(default_factory=dict)
     store: SimStore = field(init=False)
     locks: tuple[SimLockServer, ...] = field(init=False)
@@ -116,12 +116,12 @@ class Stage:
         self.store = SimStore(self.config.with_replica)
         self.locks = tuple(SimLockServer() for _ in range(self.config.lock_servers - 1))
 
-    def clone(self) -> Stage:
-        """Return a stage that changes independently."""
+    def clone(self) -> ManualCluster:
+        """Return a cluster that changes independently."""
         self._owned, self._owns_servers = frozenset(), False
-        stage = copy(self)
-        stage.hosts, stage._journal = dict(self.hosts), Journal()  # noqa: SLF001 - its own class
-        return stage
+        cluster = copy(self)
+        cluster.hosts, cluster._journal = dict(self.hosts), Journal()  # noqa: SLF001 - its own class
+        return cluster
 
     def _own(self, name: str) -> Host:
         if name not in self._owned:
@@ -165,7 +165,7 @@ class Stage:
             and not (self.config.lease_s and self.clock_s >= host.node.membership.lease.deadline_s)
         ]
 
-    def possible(self) -> list[StageEvent]:
+    def possible(self) -> list[Move]:
         """Return everything that can happen next by itself, in a fixed order."""
         events = []
         for host in self.hosts.values():
@@ -182,12 +182,12 @@ class Stage:
 
     # --- events -----------------------------------------------------------------------------------
 
-    def do(self, event: StageEvent) -> None:
+    def do(self, event: Move) -> None:
         """Make one of the possible events happen."""
         self._do(event)
         self._do_immediate()
 
-    def _do(self, event: StageEvent) -> None:
+    def _do(self, event: Move) -> None:
         host = self._own(event.host)
         match event.kind:
             case "store":
@@ -481,7 +481,7 @@ class Stage:
             self.do(event)
         raise AssertionError("L1: it never comes to rest")
 
-    def _is_due(self, event: StageEvent) -> bool:
+    def _is_due(self, event: Move) -> bool:
         if event.timer is None:
             return True
         return self.hosts[event.host].timers[event.timer].at_s <= self.clock_s

@@ -1,7 +1,7 @@
-"""The application's own steps of an upgrade: in units that are saved one by one.
+"""The application's hooks (`before` and `migration`), in units that are saved one by one.
 
-Another machine can continue from the last saved unit. A step fails when a fault makes it fail, or
-when the store refuses its save. A step that is no longer wanted continues all the same: the store
+Another machine can continue from the last saved unit. A hook fails when a fault makes it fail, or
+when the store refuses its save. A hook that is no longer wanted continues all the same: the store
 must refuse its saves, and the checker notices if it does not.
 """
 
@@ -30,10 +30,10 @@ _UNIT_S = (0.0, 0.3)
 
 
 def registered(config: WorldConfig, release: Version) -> dict[StepPhase, frozenset[Version]]:
-    """Return the versions that a release has steps for, by phase: none above its own."""
+    """Return the versions that a release has hooks for, by phase: none above its own."""
     every = {StepPhase.BEFORE: config.before, StepPhase.MIGRATION: config.migrations}
     return {
-        phase: frozenset(step for step in map(parse_version, texts) if step <= release)
+        phase: frozenset(one for one in map(parse_version, texts) if one <= release)
         for phase, texts in every.items()
     }
 
@@ -45,15 +45,15 @@ class _Run:
 
 
 @dataclass(slots=True)
-class StepRunner:
-    """The step runs of all machines."""
+class HookRunner:
+    """The running hooks of all machines."""
 
     world: Kernel
     network: Network
     rng: Random
 
     def begin(self, machine: Machine, effect: RunSteps) -> None:
-        """Run the steps of a job, from what the store has saved of them."""
+        """Run the hooks of a job, from what the store has saved of them."""
         run = _Run(machine, effect)
         self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
 
@@ -74,8 +74,8 @@ class StepRunner:
         if not todo:
             result = StepsDone(run.effect.job, run.effect.epoch)
             self.world.feed_result_later(run.machine, 0.0, run.effect, result)
-        elif run.machine.step_fails > 0:
-            run.machine.step_fails -= 1
+        elif run.machine.hook_fails > 0:
+            run.machine.hook_fails -= 1
             self._fail(run, "the step failed")
         else:
             took_s = self.rng.uniform(*_UNIT_S) + run.machine.callback_hangs_s

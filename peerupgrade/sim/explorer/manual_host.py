@@ -27,7 +27,7 @@ Work: TypeAlias = (
 )
 
 
-class StageEvent(NamedTuple):
+class Move(NamedTuple):
     """Something that can happen; `which` counts the messages that wait for the same."""
 
     kind: str
@@ -138,14 +138,14 @@ class Host:
         self.probing = self.shown = None
         self.timers.clear()
 
-    def possible(self, clock_s: float) -> Iterator[StageEvent]:
+    def possible(self, clock_s: float) -> Iterator[Move]:
         """Everything that can happen next to the running process."""
         yield from numbered("reply", self.name, self.replies)
         yield from numbered("voted", self.name, self.votes)
         if self.record_messages and not self.stalled:
-            yield StageEvent("received", self.name, 0)
+            yield Move("received", self.name, 0)
         if self.member_messages and not self.stalled:
-            yield StageEvent("received", self.name, 1)
+            yield Move("received", self.name, 1)
         for kind, work in (
             ("saved", self.saving),
             ("switched", self.switching),
@@ -155,10 +155,10 @@ class Host:
             ("probed", self.probing),
         ):
             if work is not None:
-                yield StageEvent(kind, self.name)
+                yield Move(kind, self.name)
         for timer in self.timers.values():
             if timer.at_s <= clock_s + SOON_S:
-                yield StageEvent("timer", self.name, timer=timer.timer)
+                yield Move("timer", self.name, timer=timer.timer)
 
     def begin(self, work: Work) -> None:
         """Begin something that ends with an event of its own, or interrupt it."""
@@ -201,9 +201,9 @@ class Host:
                 self.shown = self.node.membership.provisional
                 return inputs.Drained(attempt)
             case "prepared":
-                steps, self.preparing = self.preparing, None
-                assert steps is not None
-                return inputs.StepsDone(steps.job, steps.epoch)
+                hooks, self.preparing = self.preparing, None
+                assert hooks is not None
+                return inputs.StepsDone(hooks.job, hooks.epoch)
             case "probed":
                 call, self.probing = self.probing, None
                 assert call is not None
@@ -212,6 +212,6 @@ class Host:
                 raise ValueError(kind)
 
 
-def numbered(kind: str, host: str, waiting: Sequence[object]) -> list[StageEvent]:
+def numbered(kind: str, host: str, waiting: Sequence[object]) -> list[Move]:
     """Return one event for each message that waits."""
-    return [StageEvent(kind, host, index) for index in range(len(waiting))]
+    return [Move(kind, host, index) for index in range(len(waiting))]

@@ -18,7 +18,7 @@ from peerupgrade.sim.machines import observed
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.orchestrator import BUDGET
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 
 @dataclass(slots=True)

@@ -13,7 +13,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.raising.blockers import next_acting
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.machines.kernel import Kernel
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 
 @dataclass(slots=True)

@@ -24,7 +24,8 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.store import snapshot
 from peerupgrade.sim.checks.judging import ViolationError
-from peerupgrade.sim.explorer.host import Host, StageEvent
+from peerupgrade.sim.explorer.manual_cluster import Journal
+from peerupgrade.sim.explorer.manual_host import Host, Move
 from peerupgrade.sim.explorer.small_world import (
     STRIKES,
     Config,
@@ -33,7 +34,6 @@ from peerupgrade.sim.explorer.small_world import (
     SmallWorld,
     formed,
 )
-from peerupgrade.sim.explorer.stage import Journal
 from peerupgrade.sim.story import of_effect, outcome
 
 _ROUND_S, _ROUNDS = 10.0, 4
@@ -86,7 +86,7 @@ class Result:
     recovered: int = 0
     named: Counter[str] = field(default_factory=Counter)
     problem: str = ""
-    path: list[StageEvent] = field(default_factory=list)
+    path: list[Move] = field(default_factory=list)
 
     @property
     def missing(self) -> list[str]:
@@ -107,14 +107,12 @@ class _Seen:
 
     def __init__(self) -> None:
         self._faults: dict[bytes, list[Faults]] = {}
-        self._origins: list[tuple[int, StageEvent | None]] = []
+        self._origins: list[tuple[int, Move | None]] = []
 
     def __len__(self) -> int:
         return len(self._origins)
 
-    def number(
-        self, key: bytes, world: SmallWorld, before: int, move: StageEvent | None
-    ) -> int | None:
+    def number(self, key: bytes, world: SmallWorld, before: int, move: Move | None) -> int | None:
         """Number a new world; None if an earlier one covers it."""
         known = self._faults.setdefault(key, [])
         if any(faults.cover(world.faults) for faults in known):
@@ -123,9 +121,9 @@ class _Seen:
         self._origins.append((before, move))
         return len(self._origins) - 1
 
-    def path(self, number: int) -> list[StageEvent]:
+    def path(self, number: int) -> list[Move]:
         """Return the moves that led to a world."""
-        path: list[StageEvent] = []
+        path: list[Move] = []
         number, move = self._origins[number]
         while move is not None:
             path.append(move)
@@ -245,7 +243,7 @@ def _expand(
     return not result.problem
 
 
-def _count(result: Result, move: StageEvent, journal: Journal) -> None:
+def _count(result: Result, move: Move, journal: Journal) -> None:
     for served in journal.served:
         if isinstance(served.request, Commit) and isinstance(served.reply, Done):
             result.reached[served.request.kind] += 1
@@ -256,18 +254,18 @@ def _count(result: Result, move: StageEvent, journal: Journal) -> None:
 def _check_recovery(world: SmallWorld, result: Result) -> str:
     """Return what is wrong if the upgrade does not complete without faults and names no reason."""
     world = copy(world)
-    world.stage = stage = world.stage.clone()
+    world.cluster = cluster = world.cluster.clone()
     try:
         if _recovers(world):
             result.recovered += 1
             return ""
     except AssertionError as error:
         return str(error)
-    state, now_ms = stage.store.state, stage.store_now_ms
-    blockers = all_blockers(snapshot(state, now_ms, stage.store.identity), now_ms)
-    for host in stage.hosts.values():
+    state, now_ms = cluster.store.state, cluster.store_now_ms
+    blockers = all_blockers(snapshot(state, now_ms, cluster.store.identity), now_ms)
+    for host in cluster.hosts.values():
         if host.node is not None:
-            status = node_status(host.node, stage.clock_s)
+            status = node_status(host.node, cluster.clock_s)
             blockers += local_blockers(status, now_ms, store_answers=True)
     result.named.update({str(blocker.code) for blocker in blockers})
     return "" if blockers else "L1: the upgrade does not complete, and no reason is named"
@@ -275,18 +273,18 @@ def _check_recovery(world: SmallWorld, result: Result) -> str:
 
 def _recovers(world: SmallWorld) -> bool:
     """True if the upgrade completes."""
-    stage = world.stage
+    cluster = world.cluster
     if world.lagging:
-        stage.reconnect_replica()
-    for name, host in list(stage.hosts.items()):
+        cluster.reconnect_replica()
+    for name, host in list(cluster.hosts.items()):
         if host.paused:
-            stage.resume(name)
+            cluster.resume(name)
         if host.stalled:
-            stage.unstall(name)
+            cluster.unstall(name)
     for _ in range(_ROUNDS * len(world.config.versions)):
-        for host in list(stage.hosts.values()):
+        for host in list(cluster.hosts.values()):
             _maintain(world, host)
-        stage.live(_ROUND_S)
+        cluster.live(_ROUND_S)
         if world.is_complete:
             return True
     return False
@@ -294,22 +292,22 @@ def _recovers(world: SmallWorld) -> bool:
 
 def _maintain(world: SmallWorld, host: Host) -> None:
     """Do what an operator does: start a node that is down or was refused, upgrade the others."""
-    record = world.stage.store.state.record
+    record = world.cluster.store.state.record
     acting = record.acting if record is not None else None
     newest = parse_version(world.config.versions[-1])
     if host.node is None:
-        world.do(StageEvent("start", host.name))
+        world.do(Move("start", host.name))
     elif host.installed < newest and acting is not None and host.installed <= acting:
         kind = "replace in place" if world.config.in_place else "replace"
-        world.do(StageEvent(kind, host.name))
-        if world.stage.hosts[host.name].node is None:
-            world.do(StageEvent("start", host.name))
+        world.do(Move(kind, host.name))
+        if world.cluster.hosts[host.name].node is None:
+            world.do(Move("start", host.name))
     elif host.node.membership.refusal is not None:
-        world.stage.kill(host.name)
-        world.do(StageEvent("start", host.name))
+        world.cluster.kill(host.name)
+        world.do(Move("start", host.name))
 
 
-def story(config: Config, path: list[StageEvent]) -> list[str]:
+def story(config: Config, path: list[Move]) -> list[str]:
     """Describe what happens on a path, one line for each move."""
     world, lines = formed(config), []
     for number, move in enumerate(path, 1):
@@ -325,8 +323,8 @@ def story(config: Config, path: list[StageEvent]) -> list[str]:
     return lines
 
 
-def _description(world: SmallWorld, move: StageEvent) -> str:
-    host = world.stage.hosts.get(move.host)
+def _description(world: SmallWorld, move: Move) -> str:
+    host = world.cluster.hosts.get(move.host)
     match move.kind:
         case "store" if host is not None:
             request = host.asked[move.which].call.request

@@ -99,7 +99,7 @@ class GossipCrowd:
     def run(self, until_s: float, *, done: Callable[[], bool] = lambda: False) -> bool:
         """Let time pass until `done`; False if it is not done by then."""
         while not done():
-            if not self.agenda.step(until_s):
+            if not self.agenda.run_next(until_s):
                 return done()
         return True
 

@@ -9,8 +9,8 @@ from hashlib import blake2b
 from peerupgrade.core.rollout.members import is_drained
 from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
-from peerupgrade.sim.operators import current_blockers, help_out
-from peerupgrade.sim.plan import START, Director, Happening, child, draw_config, draw_plan
+from peerupgrade.sim.remedies import current_blockers, help_out
+from peerupgrade.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
 from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.sim.world import World
 
@@ -113,7 +113,7 @@ def _converge(world: World) -> str:
     next_help_s = world.agenda.now_s + _ALONE_S
     while world.agenda.now_s < deadline_s:
         until_s = min(next_help_s, deadline_s)
-        while world.agenda.step(until_s):
+        while world.agenda.run_next(until_s):
             pass
         if _has_converged(world):
             return ""
@@ -156,7 +156,7 @@ def _end_faults(world: World) -> None:
         original.disk_lost = True  # the latest state of this node may be gone
         original.removed_copies |= {gone.disk.token}
     for machine in world.machines.values():
-        machine.callback_fails = machine.step_fails = machine.turn_fails = 0
+        machine.callback_fails = machine.hook_fails = machine.step_fails = 0
         machine.callback_hangs_s = 0.0
         machine.install_ends = None
         machine.disk_full = machine.codec_fails = machine.unhealthy = False

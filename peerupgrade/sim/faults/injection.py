@@ -14,8 +14,8 @@ _Options = ParamSpec("_Options")
 
 
 @dataclass(slots=True)
-class Hand:
-    """The hand that makes one fault happen."""
+class Injection:
+    """One occurrence of a fault."""
 
     world: World
     rng: Random
@@ -59,16 +59,16 @@ class Hand:
         self.later(low_s, high_s, lambda: self.world.revive(machine))
 
 
-Fault: TypeAlias = Callable[[Hand], bool]  # False if the fault could not happen
+Fault: TypeAlias = Callable[[Injection], bool]  # False if the fault could not happen
 
 
 def on_a_machine(
-    happen: Callable[Concatenate[Hand, Machine, _Options], bool | None],
-) -> Callable[Concatenate[Hand, _Options], bool]:
+    happen: Callable[Concatenate[Injection, Machine, _Options], bool | None],
+) -> Callable[Concatenate[Injection, _Options], bool]:
     """Make a fault of a function that strikes a running machine, or returns False if it cannot."""
 
-    def strike(hand: Hand, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:
-        machine = hand.pick_machine()
-        return machine is not None and happen(hand, machine, *args, **kwargs) is not False
+    def strike(fault: Injection, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:
+        machine = fault.pick_machine()
+        return machine is not None and happen(fault, machine, *args, **kwargs) is not False
 
     return strike

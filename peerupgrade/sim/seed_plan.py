@@ -15,7 +15,7 @@ from random import Random
 
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.model.checks import Check
-from peerupgrade.sim.faults import FAULTS, FIRST_FAULTS, LATER_FAULTS, Hand
+from peerupgrade.sim.faults import FAULTS, FIRST_FAULTS, LATER_FAULTS, Injection
 from peerupgrade.sim.machines.kernel import WorldConfig
 from peerupgrade.sim.world import World
 
@@ -28,7 +28,7 @@ _CHECK = Check(name="errors", at_most=0.5, samples=3, interval_s=0.4)
 _PROBING = Probing(interval_s=0.3, failures=2, successes=1, wait_s=4.0)
 _SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=4.0)
 _PREPARES, _HAS_PREPARE_STEP = 0.5, 0.8  # share of worlds, and of the nodes in them
-_WRITES = 0.7  # share of worlds with shared data and upgrade steps
+_WRITES = 0.7  # share of worlds with shared data and hooks
 _PARTITIONS = (1, 1, 1, 2, 3, 5)
 _GOSSIP_S = (*(0.0,) * 9, 2.0, 2.0, 0.5)  # mostly none: gossip makes many events
 _ARMED = (6, 14)  # traps at crash points in each seed
@@ -131,7 +131,7 @@ class Director:
         for happening in self.plan:
             agenda.at(happening.at_s, partial(self._happen, happening))
         self._sync(Random(self.world.rng.getrandbits(64)))
-        while agenda.step(FAULTS_S):
+        while agenda.run_next(FAULTS_S):
             pass
 
     def _happen(self, happening: Happening) -> None:
@@ -145,7 +145,7 @@ class Director:
             case kind:
                 if world.tracing:
                     world.narrate(f"fault: {kind}")
-                done = FAULTS[kind](Hand(world, Random(happening.seed)))
+                done = FAULTS[kind](Injection(world, Random(happening.seed)))
         if done:
             self.fired[happening.kind] += 1
             self.happened.append(happening)

@@ -25,7 +25,7 @@ _UNKNOWN = 0.2  # probability that a check has no result
 
 
 @dataclass(slots=True)
-class TurnRunner:
+class StepRunner:
     """The node upgrades of all machines.
 
     Attributes:
@@ -60,8 +60,8 @@ class TurnRunner:
         del self.running[machine.place]
         if order.check_only:
             outcome = self._check(machine, order)
-        elif machine.turn_fails > 0:
-            machine.turn_fails -= 1
+        elif machine.step_fails > 0:
+            machine.step_fails -= 1
             outcome = StepOutcome.FAILED
         else:
             self._do(machine, order)

@@ -13,7 +13,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.store.state import DELETED
 from peerupgrade.sim.machines.application import COLLECTION
 from peerupgrade.sim.machines.observed import Reading
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 
 def changes_records(request: Request) -> bool:
@@ -109,9 +109,9 @@ class RecordCheck:
             if self.judged.get(key) is record:
                 continue
             self.judged[key] = record
-            _, *steps = record.payload.decode().split()
+            _, *had = record.payload.decode().split()
             yield invariants.converted_once(
-                key, list(map(parse_version, steps)), parse_version(record.format)
+                key, list(map(parse_version, had)), parse_version(record.format)
             )
             yield invariants.no_write_lost(key, _number(record), self.newest.get(key))
 

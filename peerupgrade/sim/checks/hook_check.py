@@ -1,4 +1,4 @@
-"""S17: the application's own steps of an upgrade run once, and the newest master saves them."""
+"""S17: the application's hooks run once, and the newest master saves them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from peerupgrade.core.model.steps import Job, StepPhase, StepState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import require
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 
 def _no_versions() -> dict[StepPhase, set[Version]]:
@@ -20,12 +20,12 @@ def _no_versions() -> dict[StepPhase, set[Version]]:
 
 
 @dataclass(slots=True)
-class StepCheck:
-    """The steps as they were last saved.
+class HookCheck:
+    """The hooks as they were last saved.
 
     Attributes:
         saved: by `StepState.key`.
-        announced: the versions that any member had steps for since the floor rose; that member may
+        announced: the versions that any member had hooks for since the floor rose; that member may
             be gone by now.
         newest_epoch: the epoch that the store gave last.
     """
@@ -52,23 +52,23 @@ class StepCheck:
                 self.announced[phase] |= step_versions(member, phase)
 
     def observe(self, store: SimStore, request: SaveStep, reply: Reply) -> None:
-        """Check a step that a master has saved."""
+        """Check a hook that a master has saved."""
         if isinstance(reply, Fenced):
             self.coverage.note("S17")
         if isinstance(reply, Done):
             (saved,) = (
-                step
-                for step in store.state.steps.values()
-                if (step.phase, step.version) == (request.phase, request.version)
+                hook
+                for hook in store.state.steps.values()
+                if (hook.phase, hook.version) == (request.phase, request.version)
             )
             known = self.saved.get(saved.key)
             require(step_progresses(known, saved, request.epoch, self.newest_epoch))
             self.saved[saved.key] = saved
 
     def require_job_done(self, store: SimStore, job: Job, *, store_lost: bool) -> None:
-        """Check that all steps of a job have succeeded.
+        """Check that all hooks of a job have succeeded.
 
-        A store that has lost writes may have lost the steps, too; then the members' record counts.
+        A store that has lost writes may have lost the hooks, too; then the members' record counts.
         """
         self._note_announced(store)
         if not store_lost:

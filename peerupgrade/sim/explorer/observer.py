@@ -1,0 +1,245 @@
+"""Judges every event in a cluster by the invariants.
+
+Theory of operation: an `Observer` sees everything, and keeps only what the invariants need, so that
+situations reached in different ways can be equal. It is immutable: `judge` returns the next one, or
+raises the invariant that does not hold.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from peerupgrade.core import invariants
+from peerupgrade.core.messages import requests
+from peerupgrade.core.messages.effects import TurnStepOrder
+from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.acting import DecisionKind
+from peerupgrade.sim.checks import judging
+from peerupgrade.sim.explorer.fingerprint import Remarks
+from peerupgrade.sim.explorer.manual_cluster import Journal, ManualCluster, ServedRequest
+from peerupgrade.sim.explorer.manual_host import Host
+
+
+@dataclass(frozen=True, slots=True)
+class Observer:
+    """What the invariants need to know of the past.
+
+    Attributes:
+        operated: how far each node has come.
+        members: nodes that were admitted, and have neither left nor been excluded.
+        forgotten: members whose registration the store has lost.
+        excluded: token and incarnation of every start that was excluded.
+        held: a hold was acknowledged and not released.
+        lost: the store has lost writes.
+        converted: the highest data version that was ever committed.
+        newest: the highest epoch, and the highest revision that was committed in it.
+        completed: the upgrades that were called complete.
+        ended: turn, step and attempt of every step of a node upgrade that has run.
+    """
+
+    operated: Mapping[str, invariants.ActingOrder] = field(default_factory=dict)
+    members: frozenset[str] = frozenset()
+    forgotten: frozenset[str] = frozenset()
+    excluded: frozenset[tuple[str, int]] = frozenset()
+    held: bool = False
+    lost: bool = False
+    converted: Version | None = None
+    newest: tuple[int, int] = (0, 0)
+    completed: frozenset[str] = frozenset()
+    ended: frozenset[tuple[str, TurnStep, int]] = frozenset()
+
+    @classmethod
+    def of(cls, cluster: ManualCluster) -> Observer:
+        """Return the observer of a cluster in which no fault has struck yet."""
+        record = cluster.store.state.record
+        assert record is not None
+        return cls(
+            operated={
+                node.id: (record.downgrades, node.version.key) for node in cluster.operating()
+            },
+            members=frozenset(cluster.store.state.members),
+            converted=record.data,
+            newest=(record.epoch, record.revision),
+        )
+
+    def remarks(self, cluster: ManualCluster) -> Remarks:
+        """Return what the fingerprint of the cluster must contain of this."""
+        of_hosts = {
+            name: (str(self.operated.get(name)), name in self.members, name in self.forgotten)
+            for name in cluster.hosts
+        }
+        completed = " ".join(sorted(self.completed))
+        plain = (self.held, self.lost, str(self.converted), completed)
+        return Remarks(of_hosts, plain, (self.newest,))
+
+
+def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Observer:
+    """Check what an event did, and return the next observer.
+
+    Raises:
+        ViolationError: an invariant does not hold.
+    """
+    for served in journal.served:
+        observer = _after_request(cluster, observer, served)
+    for name, effect in journal.operated:
+        if effect.version is not None:
+            observer = _after_switch(cluster.hosts[name], observer, effect.version)
+    for name, order in journal.steps_begun:
+        _check_step(cluster, observer, name, order)
+    progress = [order.progress for _, order in journal.steps_done]
+    ended = {(one.turn, one.step, one.attempt) for one in progress}
+    _check_moment(cluster, observer)
+    return replace(observer, ended=observer.ended | ended) if ended else observer
+
+
+def writes_lost(cluster: ManualCluster, observer: Observer) -> Observer:
+    """Return the observer after a failover, a restart or a flush that lost writes.
+
+    A hold must come back if the copy had it or a member has it on its disk.
+    """
+    records = [cluster.store.state.record, *(host.disk.record for host in cluster.hosts.values())]
+    held = observer.held and any(record is not None and record.hold for record in records)
+    forgotten = observer.members - frozenset(cluster.store.state.members)
+    return replace(observer, held=held, lost=True, forgotten=forgotten)
+
+
+def _check_step(
+    cluster: ManualCluster, observer: Observer, name: str, order: TurnStepOrder
+) -> None:
+    """Check a step of a node upgrade that begins."""
+    if order.check_only:
+        return
+    store, operating = cluster.store, {node.id for node in cluster.operating()}
+    record = store.verified_record
+    member = store.state.members.get(name) if record is not None else None
+    judging.check_turn_step(
+        name, order.progress, observer.ended, member, operates=name in operating
+    )
+    if order.progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
+        rollout = store.state.record.rollout if store.state.record is not None else None
+        running = {host.name for host in cluster.hosts.values() if host.node is not None}
+        down = (running - operating) | {name}
+        budget = rollout.strategy.budget_for(len(store.state.members)) if rollout else len(down)
+        judging.require(invariants.within_budget(down, budget))
+
+
+def _check_moment(cluster: ManualCluster, observer: Observer) -> None:
+    everyone, record = cluster.operating(), cluster.store.verified_record
+    reachable = [
+        node for node in everyone if not _is_cut_off(cluster.hosts[node.id], observer, cluster)
+    ]
+    judging.check_moment(record, everyone, reachable, reachable, observer.excluded)
+    if record is not None:
+        judging.require(
+            invariants.data_readable(_oldest_format(cluster, observer, record), reachable)
+        )
+        collections = cluster.store.state.collections.values()
+        formats = {parse_version(format_) for view in collections for format_ in view.counts}
+        judging.require(invariants.no_newer_record(record, formats))
+
+
+def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:
+    """True for a node of policy freeze that the store has forgotten, and that cannot learn it.
+
+    No rule can protect it, because nothing in the store knows of it. It suspends once it learns.
+    """
+    forgotten = host.name in observer.forgotten and not cluster.config.lease_s
+    return forgotten and host.slept_at_call is not None
+
+
+def _oldest_format(
+    cluster: ManualCluster, observer: Observer, record: ClusterRecord
+) -> Version | None:
+    """Return the oldest format in which a record can be.
+
+    With a replica, converted data stays converted. A single server that forgets acknowledged writes
+    forgets converted data, too, and nothing protects from that.
+    """
+    if record.data is None:
+        return None
+    if not cluster.config.with_replica:
+        return None if observer.lost else record.data
+    return max(record.data, observer.converted or record.data)
+
+
+def _after_switch(host: Host, observer: Observer, version: Version) -> Observer:
+    forgotten = host.disk_lost and observer.lost  # neither its disk nor the store can know
+    known = None if forgotten else observer.operated.get(host.name)
+    reached = judging.check_operating(
+        host.name, version, host.disk, known, store_lost=observer.lost
+    )
+    return replace(observer, operated={**observer.operated, host.name: reached})
+
+
+def _after_request(cluster: ManualCluster, observer: Observer, served: ServedRequest) -> Observer:
+    match served.request, served.reply:
+        case requests.Commit() as request, Done():
+            return _after_commit(observer, request.kind, served, cluster)
+        case requests.Claim(), Claimed(epoch=epoch, view=view):
+            assert view.record is not None
+            if view.record is served.before:
+                return observer  # the same mastership has claimed twice
+            judging.require(invariants.commits_ascend(observer.newest, epoch, 0))  # a new epoch
+            return replace(observer, newest=(epoch, view.record.revision))
+        case requests.Admit(id=name) | requests.Attach(
+            member=Member(id=name)
+        ), Admitted() | Attached() if name in served.members:
+            return replace(
+                observer, members=observer.members | {name}, forgotten=observer.forgotten - {name}
+            )
+        case requests.Leave(id=name), Done():
+            return replace(observer, members=observer.members - {name})
+        case requests.Exclude(id=name), Done():
+            tombstone = cluster.store.state.excluded[name]
+            excluded = observer.excluded | {(tombstone.token, tombstone.incarnation)}
+            return replace(observer, members=observer.members - {name}, excluded=excluded)
+        case requests.SetHold(), Done():
+            return replace(observer, held=True)
+        case requests.ReleaseHold(), _ if served.after is not None and served.after.hold is None:
+            return replace(observer, held=False)  # also when the answer says that it may be lost
+        case _:
+            return observer
+
+
+def _after_commit(
+    observer: Observer, kind: str, served: ServedRequest, cluster: ManualCluster
+) -> Observer:
+    before, record = served.before, served.after
+    assert record is not None
+    assert before is not None
+    newest = (record.epoch, record.revision)
+    judging.require(invariants.commits_ascend(observer.newest, *newest))
+    held = observer.held and not (record.hold is None and before.hold is not None)
+    converted = max(filter(None, (observer.converted, record.data)), default=None)
+    if record.downgrades > before.downgrades:
+        converted, held = record.data, record.hold is not None
+    observer = replace(observer, newest=newest, held=held, converted=converted)
+    judging.check_commit(before, record, held=held)
+    if before.acting is not None and record.acting is not None and record.acting > before.acting:
+        _check_raise(cluster, observer, record.acting, served.members)
+    if kind != DecisionKind.COMPLETED:
+        return observer
+    completion = f"{record.acting}, {record.downgrades}"
+    members = served.members.values()
+    judging.check_completion(
+        record, members, observer.completed, completion, store_lost=observer.lost
+    )
+    return replace(observer, completed=observer.completed | {completion})
+
+
+def _check_raise(
+    cluster: ManualCluster, observer: Observer, acting: Version, members: Mapping[str, Member]
+) -> None:
+    judging.require(invariants.no_raise_while_away(members.values()))
+    running = {}
+    for name in observer.members - observer.forgotten:  # if a forgotten one operates, S1 notices
+        host, member = cluster.hosts[name], members.get(name)
+        if host.node is not None and member is not None and member.token == host.disk.token:
+            running[name] = host.installed
+    judging.require(invariants.no_member_passed(acting, running))

@@ -1,0 +1,97 @@
+"""Faults of the network: lost, late, duplicate and reordered messages, and partitions."""
+
+from __future__ import annotations
+
+from peerupgrade.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.sim.machines.machine import Machine
+from peerupgrade.sim.machines.network import CALM_DELAY_S
+
+_WHILE_S = (0.5, 4.0)
+
+
+def lose(fault: Injection) -> bool:
+    """Lose some of all messages."""
+    fault.set_for_a_while(fault.world.network, "loss", fault.rng.choice((0.05, 0.2)), *_WHILE_S)
+    return True
+
+
+def duplicate(fault: Injection) -> bool:
+    """Deliver some requests a second time, much later."""
+    fault.set_for_a_while(fault.world.network, "duplication", 0.2, *_WHILE_S)
+    return True
+
+
+def delay(fault: Injection) -> bool:
+    """Delay all messages, so that some overtake others."""
+    network = fault.world.network
+    network.delay_s = (0.001, fault.rng.choice((0.05, 0.4)))
+    fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", CALM_DELAY_S))
+    return True
+
+
+@on_a_machine
+def slow_link(fault: Injection, machine: Machine) -> None:
+    """Delay the messages of one machine."""
+    link = machine.link
+    link.delay_s = fault.rng.choice((0.1, 0.6))
+
+    def heal() -> None:
+        if link.times_out:
+            link.cut_until_s = fault.world.agenda.now_s
+        link.delay_s = 0.0
+
+    fault.later(1.0, 8.0, heal)
+
+
+def cut_locks(fault: Injection) -> bool:
+    """Cut one machine off from all lock servers but the store."""
+    return bool(fault.world.locks) and cut(fault, ("locks_cut",))
+
+
+@on_a_machine
+def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
+    """Cut connections of one machine for a while; `flags`: of its `Link`."""
+    for flag in flags:
+        setattr(machine.link, flag, True)
+
+    def heal() -> None:
+        for flag in flags:
+            setattr(machine.link, flag, False)
+        reconnect(fault, machine)
+
+    fault.later(0.2, 10.0, heal)
+
+
+def reconnect(fault: Injection, machine: Machine) -> None:
+    """Note that a machine was cut off until now, and renew its subscriptions."""
+    machine.link.cut_until_s = fault.world.agenda.now_s
+    fault.world.network.resubscribe(machine)
+
+
+def part(fault: Injection) -> bool:
+    """Partition the gossip between two halves of the cluster; both reach the store."""
+    network, places = fault.world.network, sorted(fault.world.machines)
+    if not fault.world.config.gossip_s:
+        return False
+    half = frozenset(fault.rng.sample(places, len(places) // 2))
+    fault.set_for_a_while(network, "parted", half, 0.5, 10.0)
+    return True
+
+
+def disturb_gossip(fault: Injection, flag: str) -> bool:
+    """Lose the gossip from or to one node for a while; `flag`: of its `Link`."""
+    return fault.world.config.gossip_s > 0 and fault.strike(
+        lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
+    )
+
+
+@on_a_machine
+def disturb_bus(fault: Injection, machine: Machine, flag: str) -> None:
+    """Lose or reorder the pub/sub messages to one machine for a while; `flag`: of its `Link`."""
+    setattr(machine.link, flag, True)
+
+    def heal() -> None:
+        setattr(machine.link, flag, False)
+        fault.world.network.resubscribe(machine)
+
+    fault.later(0.1, 3.0, heal)

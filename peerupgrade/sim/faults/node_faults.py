@@ -1,0 +1,157 @@
+"""Faults of processes and machines: crashes, pauses, lost disks, wrong clocks, failing programs."""
+
+from __future__ import annotations
+
+from peerupgrade.core.messages.effects import PersistedState
+from peerupgrade.sim.crashpoints import CRASH_POINTS
+from peerupgrade.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.sim.machines.kernel import Trap
+from peerupgrade.sim.machines.machine import Machine
+
+_PAUSES_S = (0.2, 1.0, 4.0, 12.0, 25.0)
+# Weights of the crash points that few runs reach, by a word of their name; the first one counts.
+_RARE = {
+    "adjusted": 40,
+    "leave": 4,
+    "exclude": 4,
+    "completed": 8,
+    "rollout": 12,
+    "turn": 8,
+    "withdrawn": 24,
+    "codec": 8,
+    "preparation": 8,
+    "init": 4,
+    "convert": 4,
+    "commit": 4,
+}
+_WEIGHTS = [
+    next((weight for word, weight in _RARE.items() if word in point.split()), 1)
+    for point in CRASH_POINTS
+]
+_FLAPS = 4
+_CRASH_LOOPS = 0.6
+
+
+def kill(fault: Injection) -> bool:
+    """Kill a process, and start it again."""
+    return fault.strike(lambda machine: fault.restart(machine, 0.05, 8.0))
+
+
+@on_a_machine
+def kill_and_wipe(fault: Injection, machine: Machine) -> None:
+    """Kill a process and lose its disk, and start it again."""
+    fault.restart(machine, 0.05, 8.0)
+    machine.disk, machine.disk_lost = PersistedState(), True
+
+
+def flap(fault: Injection) -> bool:
+    """Kill a process again and again, soon after each start."""
+
+    def die(machine: Machine, again: int = _FLAPS) -> None:
+        fault.restart(machine, 0.01, 0.2)
+        if again > 1:
+            fault.later(0.2, 0.8, lambda: die(machine, again - 1))
+
+    return fault.strike(die)
+
+
+def pause(fault: Injection) -> bool:
+    """Pause a process, for less or for more than every ttl."""
+    return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))
+
+
+def arm(fault: Injection) -> bool:
+    """Set a trap at a random crash point: the next machine there crashes, pauses or fails.
+
+    The world counts the traps that are sprung.
+    """
+    (point,) = fault.rng.choices(CRASH_POINTS, _WEIGHTS)
+    return arm_at(fault, point)
+
+
+def arm_at(fault: Injection, point: str) -> bool:
+    """Set a trap at a crash point."""
+    actions = ["crash", "pause"]
+    if not point.endswith(" drain"):  # waiting for operations to end cannot fail
+        actions.append("fail")
+    if " commit " in point:
+        actions.append("hold")
+    action, pause_s = fault.rng.choice(actions), fault.rng.choice(_PAUSES_S)
+    fault.world.traps[point] = Trap(action, pause_s)
+    return True
+
+
+def jump_clock(fault: Injection) -> bool:
+    """Make a machine's clock jump forward, as after a suspension."""
+    jump_s = fault.rng.choice((0.5, 3.0, 60.0))
+    return fault.strike(
+        lambda machine: fault.world.set_clock(machine, drift=machine.drift, jump_s=jump_s)
+    )
+
+
+def drift_clock(fault: Injection) -> bool:
+    """Make a machine's clock drift as much as clocks may."""
+    drift = fault.rng.choice((0.991, 1.009))
+    return fault.strike(lambda machine: fault.world.set_clock(machine, drift=drift))
+
+
+@on_a_machine
+def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, float]) -> None:
+    """Set a flag of a `Machine` for a while: its disk is full, its codec or its probes fail."""
+    fault.set_for_a_while(machine, flag, True, *for_s)
+
+
+def fail_callback(fault: Injection) -> bool:
+    """Make the application's callback fail a few times."""
+    times = fault.rng.randint(1, 3)
+    return fault.strike(lambda machine: setattr(machine, "callback_fails", times))
+
+
+def hang_callback(fault: Injection) -> bool:
+    """Make the application's callback take long."""
+    hangs_s = fault.rng.choice((1.0, 6.0))
+    return fault.strike(
+        lambda machine: fault.set_for_a_while(machine, "callback_hangs_s", hangs_s, 1.0, 10.0)
+    )
+
+
+def end_program(fault: Injection) -> bool:
+    """Make a supervised program exit, once or after each start for a while."""
+    machines = [one for one in fault.world.machines.values() if one.program]
+    if not machines:
+        return False
+    machine = fault.rng.choice(machines)
+    if fault.rng.random() < _CRASH_LOOPS:
+        fault.set_for_a_while(machine, "unhealthy", True, 1.0, 8.0)
+    fault.world.programs.end(machine, 0.0)
+    return True
+
+
+def fail_once_everywhere(fault: Injection, counter: str) -> bool:
+    """Make the next hook or step fail on each machine; `counter`: of `Machine`."""
+    for machine in fault.world.machines.values():
+        setattr(machine, counter, 1)
+    return bool(fault.world.machines)
+
+
+@on_a_machine
+def start_copy(fault: Injection, victim: Machine) -> None:
+    """Start a copy of a running node's machine, with its state directory."""
+    # A start that the store has not admitted yet would be the same start in the copy.
+    if victim.disk.admitted_token == victim.disk.token:
+        disk, lost = victim.disk, victim.disk_lost
+        _start_namesake(fault, Machine(victim.name, victim.version, disk=disk, disk_lost=lost))
+
+
+@on_a_machine
+def start_impostor(fault: Injection, victim: Machine) -> None:
+    """Start a node of the same name on another machine, whose disk is like a lost one."""
+    _start_namesake(
+        fault, Machine(victim.name, fault.rng.randint(0, victim.version), disk_lost=True)
+    )
+
+
+def _start_namesake(fault: Injection, machine: Machine) -> None:
+    machine.place = f"{machine.name}*{len(fault.world.machines)}"
+    fault.world.machines[machine.place] = machine
+    fault.world.start(machine)

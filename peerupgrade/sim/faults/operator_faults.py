@@ -1,0 +1,453 @@
+"""Operators, who act at bad moments: they replace software, set holds, exclude, downgrade."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+
+from peerupgrade.core.messages.inputs import Resign, SetAway, Stop
+from peerupgrade.core.messages.requests import Exclude, SetDowngrade, SetFreezes, SetHold
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.holds import Freeze
+from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.record import Downgrade
+from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.acting import DecisionKind
+from peerupgrade.core.raising.downgrade import RequestDowngrade
+from peerupgrade.core.raising.repartition import ChangePartitions
+from peerupgrade.core.rollout import commands
+from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.sim.faults.node_faults import arm_at
+from peerupgrade.sim.machines.machine import Machine
+from peerupgrade.sim.orchestrator import BUDGET, Orchestrator
+
+
+def _around(*kinds: DecisionKind) -> tuple[str, ...]:
+    """Return the crash points before and after these commits."""
+    return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
+
+
+_DOWNGRADE_POINTS = _around(
+    DecisionKind.FORMATS_ENFORCED, DecisionKind.LOWERED, DecisionKind.DOWNGRADE_REFUSED
+)
+_ROLLOUT_POINTS = _around(
+    DecisionKind.PREPARING,
+    DecisionKind.STAGE_ENDED,
+    DecisionKind.PROBATION_DUE,
+    DecisionKind.PROBATION,
+    DecisionKind.PROBATION_PASSED,
+    DecisionKind.PROBATION_WITHDRAWN,
+)
+_LEVEL_POINTS = _around(DecisionKind.LEVEL_RAISED)
+_REPARTITION_POINTS = _around(
+    DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
+)
+_LEAVE_POINTS = ("before leave", "after leave")
+_ARMED = 0.5  # probability that something happens at one of them
+_BLIND = 0.05  # probability that an operator who is refused asks the store itself
+_REGRETS_SPOILED = 0.8  # probability that a rollout with spoiled installations is rolled back
+_REGRETS, _SIGHUPS = 0.4, 0.7  # probabilities after an older release was installed
+_CONTRADICTS, _HURRIES = 0.5, 0.3  # probabilities after an abort, and with each command
+_DOUBTS = 12  # how often an operator looks at a probation
+_TRIES_FIRST = 0.2  # probability that a rollout only prepares
+_THAWS = 0.3  # probability that a freeze is ended early
+_TASKS = 0.1  # probability that it only restarts the nodes
+_REINSTALLS = 0.5  # probability that a downgrade includes the older version
+_BACK = 0.2  # probability that a rollout returns to the acting version
+_NEWER_LEVELS = 2  # protocol levels above that of this release
+_ASKS = 60  # how often an operator asks for a downgrade or a rollout before giving up
+
+
+@on_a_machine
+def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
+    """Upgrade a node by a number of releases."""
+    if machine.version + releases >= len(fault.world.versions):
+        return False
+    fault.restart(machine, 0.05, 1.0)
+    machine.version += releases
+    return True
+
+
+def replace_in_place(fault: Injection) -> bool:
+    """Upgrade the software beside a running agent (SIGHUP). A program would have to restart."""
+    agents = [m for m in fault.world.machines.values() if m.node and not m.has_program]
+    machine = fault.rng.choice(agents) if agents else None
+    if machine is None or machine.version + 1 >= len(fault.world.versions):
+        return False
+    machine.version += 1
+    fault.world.reload(machine)
+    return True
+
+
+def put_back(fault: Injection) -> bool:
+    """Install any older release without draining; perhaps install the newer one again soon."""
+    machines = [m for m in fault.world.machines.values() if m.version and m.place == m.name]
+    if not machines:
+        return False
+    machine = fault.rng.choice(machines)
+    newer = machine.version
+    _replace(fault, machine, fault.rng.randrange(newer))
+    if fault.rng.random() < _REGRETS:
+        fault.later(0.1, 8.0, lambda: _replace(fault, machine, max(machine.version, newer)))
+    return True
+
+
+def _replace(fault: Injection, machine: Machine, version: int) -> None:
+    """Install a release; then the agent reads it again (SIGHUP), or the process restarts."""
+    world = fault.world
+    if world.machines.get(machine.place) is not machine or machine.version == version:
+        return
+    machine.version = version
+    machine.older_unreported = True
+    if machine.node is not None and not machine.has_program and fault.rng.random() < _SIGHUPS:
+        world.reload(machine)
+    else:
+        fault.restart(machine, 0.05, 3.0)
+
+
+@on_a_machine
+def replace_agent(fault: Injection, machine: Machine) -> None:
+    """Install the next release of peerupgrade on a node, or sometimes the one before."""
+    change = -1 if fault.rng.random() < _BACK else 1
+    machine.level = min(max(LOWEST_LEVEL, machine.level + change), HIGHEST_LEVEL + _NEWER_LEVELS)
+    fault.restart(machine, 0.05, 1.0)
+
+
+def replace_all_agents(fault: Injection) -> bool:
+    """Install the next release of peerupgrade on all nodes, one after the other."""
+    for machine in fault.world.machines.values():
+        fault.later(0.0, 12.0, partial(_install_next_agent, fault, machine))
+    arm_at(fault, fault.rng.choice(_LEVEL_POINTS))
+    return bool(fault.world.machines)
+
+
+def _install_next_agent(fault: Injection, machine: Machine) -> None:
+    if machine.node is not None and machine.level < HIGHEST_LEVEL + _NEWER_LEVELS:
+        machine.level += 1
+        fault.restart(machine, 0.05, 1.0)
+
+
+def release(fault: Injection) -> bool:
+    """Release the hold."""
+    record = fault.world.store.state.record
+    fault.world.release_hold()
+    return record is not None and record.hold is not None
+
+
+def freeze(fault: Injection) -> bool:
+    """Freeze all upgrades from now on or a little later, and perhaps end that early."""
+    world, record = fault.world, fault.world.store.state.record
+    if record is None:
+        return False
+    begins_ms = world.store.now_ms(world.agenda.now_s) + fault.rng.choice((0, 0, 2000))
+    ends_ms = begins_ms + fault.rng.randint(500, 10_000)
+    frozen = Freeze(f"{begins_ms}..{ends_ms}", begins_ms, ends_ms, "operator", "holidays")
+    _set_freezes(fault, (*record.freezes, frozen))
+    if fault.rng.random() < _THAWS:
+        fault.later(0.5, 5.0, lambda: _set_freezes(fault, ()))
+    return True
+
+
+def repartition(fault: Injection) -> bool:
+    """Divide the shared data into another number of partitions."""
+    world = fault.world
+    if not world.config.writes:
+        return False
+    if world.application.varied is None:
+        world.application.varied = Random(fault.rng.getrandbits(64))
+    if fault.rng.random() < _ARMED:
+        arm_at(fault, fault.rng.choice(_REPARTITION_POINTS))
+    return world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
+
+
+def _set_freezes(fault: Injection, freezes: tuple[Freeze, ...]) -> None:
+    record = fault.world.store.state.record
+    if record is not None:
+        request = SetFreezes(record.revision, freezes, HistoryKind.FROZEN, "operator", "")
+        fault.world.execute(request, "operator")
+
+
+def roll_back(fault: Injection) -> bool:
+    """Roll back every machine that has more than the acting version."""
+    record = fault.world.store.state.record
+    if record is None or record.acting is None:
+        return False
+    ahead = [
+        machine
+        for machine in fault.world.machines.values()
+        if machine.node is not None and fault.world.versions[machine.version] > record.acting
+    ]
+    taken_back = [stop_for_older(fault, machine) for machine in ahead]
+    return any(taken_back)
+
+
+def stop_for_older(fault: Injection, machine: Machine) -> bool:
+    """R26: stop a node, check that it is away, and install the release before."""
+    if machine.version == 0:
+        return False
+    remembered = machine.disk.record
+    lower = fault.world.versions[machine.version - 1]
+    if remembered and remembered.acting and lower < remembered.acting:
+        return False
+    fault.world.feed(machine, Stop(leave=False))
+    fault.later(1.5, 3.0, lambda: _install_older(fault, machine))
+    return True
+
+
+def _install_older(fault: Injection, machine: Machine) -> None:
+    member = fault.world.store.state.members.get(machine.name)
+    record = fault.world.store.state.record
+    away = member is not None and member.membership is MembershipState.AWAY
+    if machine.node is not None or not away or not fault.world.store.up:
+        return
+    lower = fault.world.versions[machine.version - 1] if machine.version else None
+    if lower and record and record.acting and record.acting <= lower:
+        machine.version -= 1
+    fault.world.revive(machine)
+
+
+def lower_acting_version(fault: Injection) -> bool:
+    """Ask for a downgrade until it is allowed, and later let the acting version rise again.
+
+    Some operators have the older version installed, too. Some skip the check, and leave it to the
+    master.
+    """
+    _ask_for_downgrade(fault, _ASKS)
+    return fault.world.store.state.record is not None
+
+
+def _ask_for_downgrade(fault: Injection, asks: int) -> None:
+    world, record = fault.world, fault.world.store.state.record
+    older = [one for one in world.versions if record and record.acting and one < record.acting]
+    version = fault.rng.choice(older[-2:]) if older else None
+    if version and world.command(_downgrade_to(fault, version)):
+        arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
+        fault.later(2.0, 9.0, world.release_hold)
+        return
+    if record is not None and version and world.store.up and fault.rng.random() < _BLIND:
+        asked = Downgrade(version, "operator", "slow", 0)
+        request = SetDowngrade(record.revision, asked, "downgrade", "operator", "slow")
+        world.execute(request, "operator")
+        arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
+    if asks:
+        fault.later(0.1, 1.0, lambda: _ask_for_downgrade(fault, asks - 1))
+
+
+def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | StartDowngrade:
+    if fault.rng.random() < _REINSTALLS:
+        return StartDowngrade(version, "operator", "slow", _carefully(fault))
+    return RequestDowngrade(version, "operator", "slow")
+
+
+def orchestrate(fault: Injection) -> bool:
+    """Start a script that upgrades node after node, with a slot for each."""
+    working = fault.world.orchestrators
+    free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
+    if not free:
+        return False
+    name = fault.rng.choice(free)
+    working[name] = Orchestrator(fault.world, fault.rng, name)
+    working[name].begin()
+    return True
+
+
+def roll_out(fault: Injection) -> bool:
+    """Start a rollout of the next version, or back to the acting one."""
+    world, record = fault.world, fault.world.store.state.record
+    newer = [one for one in world.versions if record and record.acting and one > record.acting]
+    drawn = fault.rng.random() if record and record.acting else 1.0
+    if record and record.acting and drawn < _BACK:
+        back = fault.rng.choice((commands.StartRollout, StartDowngrade))
+        return world.command(back(record.acting, "operator", strategy=_carefully(fault)))
+    if drawn < _BACK + _TASKS:
+        return world.command(commands.StartTask("restart", "operator", strategy=_carefully(fault)))
+    strategy = Strategy(
+        BUDGET,
+        canary=fault.rng.choice((0, 0, 1)),
+        soak_ms=fault.rng.choice((0, 0, 1500)),
+        one_zone=True,
+        windows=fault.rng.choice(((), (), _windows(fault))),
+        failures=fault.rng.choice((0, 2)),
+        bake_ms=fault.rng.choice((0, 0, 1500)),
+        probation_ms=fault.rng.choice((0, 2500)),
+        on_unhealthy=fault.rng.choice((*OnUnhealthy,)),
+        stages=fault.rng.choice(("", "1:1s,2")),
+    )
+    first = bool(world.config.prepares) and fault.rng.random() < _TRIES_FIRST
+    started = bool(newer) and world.command(
+        commands.StartRollout(newer[0], "operator", strategy=strategy, prepare_only=first)
+    )
+    if started and fault.rng.random() < _ARMED:
+        arm_at(fault, fault.rng.choice(_ROLLOUT_POINTS))
+    if started and strategy.probation_ms:
+        _doubt(fault, _DOUBTS)
+    return started
+
+
+def _carefully(fault: Injection) -> Strategy:
+    return Strategy(BUDGET, soak_ms=fault.rng.choice((0, 1500)), failures=1)
+
+
+def _doubt(fault: Injection, looks: int) -> None:
+    """Look at the provisional behaviour for a while, and perhaps take it back."""
+    record = fault.world.store.state.record
+    if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
+        stop = commands.AbortRollout("operator", "errors", rollback=True)
+        if fault.rng.random() < _HURRIES or not fault.world.command(stop):
+            pause_rollout(fault)
+    elif looks:
+        fault.later(0.5, 2.0, partial(_doubt, fault, looks - 1))
+
+
+def _windows(fault: Injection) -> tuple[str, ...]:
+    """Return a window of one minute that opens within a minute."""
+    now_ms = fault.world.store.now_ms(fault.world.agenda.now_s)
+    minute = now_ms // 60_000 % (24 * 60) + fault.rng.choice((0, 1))
+    begin, end = (f"{one // 60 % 24:02}:{one % 60:02}" for one in (minute, minute + 1))
+    return (f"{begin}-{end}",)
+
+
+def roll_out_bad(fault: Injection) -> bool:
+    """Start a rollout of a bad version: the probes fail wherever it is installed."""
+    world = fault.world
+    if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
+        return False
+    record = world.store.state.record
+    assert record is not None
+    assert record.rollout is not None
+    world.bad_release = record.rollout.version
+    fault.later(8.0, 20.0, lambda: setattr(world, "bad_release", None))
+    return True
+
+
+def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
+    """Start a rollout as soon as that is possible, and mostly roll it back.
+
+    Its installations can end in another version, or in something that nobody can read.
+    """
+    if roll_out(fault):
+        for machine in fault.world.machines.values():
+            machine.install_ends = fault.rng.choice((None, -1, 0, 0, 1))
+        if fault.rng.random() < _REGRETS_SPOILED:
+            fault.later(1.0, 15.0, partial(abort_rollout, fault, rollback=True))
+    elif asks:
+        fault.later(0.1, 1.0, partial(roll_out_spoiled, fault, asks - 1))
+    return True
+
+
+def pause_rollout(fault: Injection) -> bool:
+    """Pause the rollout for a while."""
+    paused = fault.world.command(commands.PauseRollout("operator", "looking"))
+    if paused:
+        fault.later(0.5, 5.0, partial(fault.world.command, commands.ResumeRollout("operator")))
+    return paused
+
+
+def retry_or_skip(fault: Injection) -> bool:
+    """Retry a node's upgrade, or skip a node."""
+    world, record = fault.world, fault.world.store.state.record
+    if record is None or record.rollout is None or not world.machines:
+        return False
+    names = [turn.node for turn in record.rollout.turns] or sorted(world.store.state.members)
+    name = fault.rng.choice(names) if names else ""
+    again = fault.rng.random() < 0.6
+    left_out = commands.SkipNode(name, "operator", now=_hurries(fault))
+    return world.command(commands.RetryNode(name, "operator") if again else left_out)
+
+
+def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
+    """Abort the rollout, and perhaps contradict that later, even after its end."""
+    other = commands.AbortRollout(
+        "operator", rollback=fault.rng.random() < 0.5, now=_hurries(fault)
+    )
+    if fault.rng.random() < _CONTRADICTS:
+        fault.later(0.0, 8.0, partial(fault.world.command, other))
+    return fault.world.command(
+        commands.AbortRollout("operator", rollback=rollback, now=_hurries(fault))
+    )
+
+
+def _hurries(fault: Injection) -> bool:
+    return fault.rng.random() < _HURRIES
+
+
+def leave(fault: Injection) -> bool:
+    """Make a node leave the cluster, and come back."""
+    if fault.rng.random() < _ARMED:
+        arm_at(fault, fault.rng.choice(_LEAVE_POINTS))
+
+    def go(machine: Machine) -> None:
+        fault.world.feed(machine, Stop(leave=True))
+        fault.revive_later(1.2, 6.0, machine)
+
+    return fault.strike(go)
+
+
+@on_a_machine
+def mark_away(fault: Injection, machine: Machine) -> None:
+    """Drain a node for a while."""
+    fault.world.feed(machine, SetAway(True))
+    fault.later(0.2, 4.0, lambda: fault.world.feed(machine, SetAway(False)))
+
+
+def join(fault: Injection) -> bool:
+    """Add a node of any version, even one that cannot join."""
+    machines = fault.world.machines
+    newest = max((machine.version for machine in machines.values()), default=0)
+    machine = fault.world.add(f"j{len(machines)}", fault.rng.randint(0, newest))
+    fault.world.start(machine)
+    return True
+
+
+def resign(fault: Injection) -> bool:
+    """Make the master hand over."""
+    for machine in fault.world.machines.values():
+        if machine.node is not None and machine.node.mastership.holding:
+            fault.world.feed(machine, Resign())
+            return True
+    return False
+
+
+def hold(fault: Injection) -> bool:
+    """Set a hold, and release it after a while."""
+    if not fault.world.store.up:
+        return False
+    fault.world.execute(SetHold("operator", "looking"), "operator")
+    fault.later(0.5, 5.0, fault.world.release_hold)
+    return True
+
+
+def hold_for_a_while(fault: Injection) -> bool:
+    """Set a hold that ends by itself."""
+    if not fault.world.store.up:
+        return False
+    until_ms = fault.world.store.now_ms(fault.world.agenda.now_s) + fault.rng.randint(200, 4000)
+    fault.world.execute(SetHold("operator", "looking", until_ms), "operator")
+    return True
+
+
+def exclude_stopped(fault: Injection) -> bool:
+    """Exclude a node whose process is certainly stopped."""
+    machine = fault.pick_machine(alive=False)
+    if machine is None or fault.world.is_running(machine.name):
+        return False
+    return _exclude(fault, machine, confirm_stopped=True)
+
+
+@on_a_machine
+def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
+    """Exclude any node without checking; the store decides (R7)."""
+    return _exclude(fault, machine, confirm_stopped=False)
+
+
+def _exclude(fault: Injection, machine: Machine, *, confirm_stopped: bool) -> bool:
+    store = fault.world.store
+    member = store.state.members.get(machine.name)
+    if member is None or not store.up:
+        return False
+    request = Exclude(machine.name, "operator", "gone", confirm_stopped, member.incarnation)
+    fault.world.execute(request, "operator")
+    return True
