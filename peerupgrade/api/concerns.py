@@ -10,7 +10,7 @@ from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.notifications import without_name
 from peerupgrade.core.model.names import join_names
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 
 # Commands that the live page can run, by the words of a remedy that names them.
 _ACTIONS = {

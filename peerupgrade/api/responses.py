@@ -31,10 +31,10 @@ from peerupgrade.core.model.rollout import EndedRollout, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.deployment import Deployment
-from peerupgrade.core.planning.downgrade import DowngradePlan
+from peerupgrade.core.planning.downgrade_plan import DowngradePlan
 from peerupgrade.core.planning.migrations import PlannedConversion
-from peerupgrade.core.planning.nodes import PlannedNode
 from peerupgrade.core.planning.plan import Plan
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import has_settled

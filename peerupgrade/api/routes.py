@@ -44,9 +44,9 @@ from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, Changes, St
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.planning.blockers import command_fails
 from peerupgrade.core.planning.deployment import can_deploy
-from peerupgrade.core.planning.downgrade import DowngradePlan, plan_downgrade
+from peerupgrade.core.planning.downgrade_plan import DowngradePlan, plan_downgrade
+from peerupgrade.core.planning.expected_blockers import command_fails
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles

@@ -41,7 +41,7 @@ from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.reasons.cluster import ClusterCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command

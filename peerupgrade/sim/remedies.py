@@ -12,9 +12,9 @@ from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, ResumeRollout, RetryNode
 from peerupgrade.core.rollout.turns import installs_version
 from peerupgrade.sim.machines.application import COLLECTION

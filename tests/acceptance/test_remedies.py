@@ -19,10 +19,10 @@ from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.reasons import every_code
-from peerupgrade.core.reasons.cluster import ClusterCode
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.node import NodeCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.node_reasons import NodeCode
 from tests.acceptance.walk import WALKED, walks
 from tests.core.builders import member, record, snapshot
 from tests.data.conftest import register_1, register_2

@@ -7,8 +7,8 @@ import pytest
 
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.model.member import HealthState
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.errors import ExitCode
 from tests.acceptance.walk import walks
 

@@ -22,7 +22,7 @@ from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, Upgra
 from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.members import MemberCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.errors import FrameFault
 from peerupgrade.measurements import Measurements
 from peerupgrade.ports import SendFault, Traffic

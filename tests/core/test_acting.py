@@ -11,9 +11,9 @@ from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
 from peerupgrade.core.raising.decision_filter import awaited_member, may_allow_decision
-from peerupgrade.core.reasons.cluster import ClusterCode
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

@@ -17,7 +17,7 @@ from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.judgement import Judgement
 from peerupgrade.core.rollout.transitions import rollout_step
 from tests.core.builders import V, member, next_member, record, snapshot

@@ -16,7 +16,7 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.data import DataCode
+from peerupgrade.core.reasons.data_reasons import DataCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

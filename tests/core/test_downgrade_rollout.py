@@ -7,7 +7,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.planning.downgrade import plan_downgrade
+from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.raising.downgrade import lower_acting
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, apply_command

@@ -11,8 +11,8 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.freezes import AddFreeze, RemoveFreeze, change_freezes
-from peerupgrade.core.reasons.cluster import ClusterCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.errors import ConfigError, RefusedError
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.support.values import replace

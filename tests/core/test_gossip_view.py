@@ -14,9 +14,9 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnStep
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
-from peerupgrade.core.reasons.cluster import ClusterCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

@@ -8,7 +8,7 @@ from peerupgrade.core.messages.inputs import BroadcastReceived, InstalledChanged
 from peerupgrade.core.messages.replies import Conflict, Fenced, NotMember, Refused, Unverified
 from peerupgrade.core.messages.requests import Admit, Claim, Commit, Exclude, SetHold
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.reasons.members import MemberCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.store import LockState, StoreState
 from tests.core.bench import Bench

@@ -16,21 +16,21 @@ from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.steps import StepPhase
-from peerupgrade.core.planning.blockers import IntermediateVersion
+from peerupgrade.core.planning.capacity import Zone
 from peerupgrade.core.planning.deployment import can_deploy
+from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.forecast import After
 from peerupgrade.core.planning.migrations import PlannedSteps
-from peerupgrade.core.planning.nodes import Zone
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.cluster import ClusterCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.node import NodeCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.node_reasons import NodeCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.store.admission import admit
 from peerupgrade.core.store.state import StoreState, Transaction
 from tests.core.builders import V, member, record, snapshot

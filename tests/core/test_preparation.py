@@ -17,7 +17,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
     ResumeRollout,

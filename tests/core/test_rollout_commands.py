@@ -14,7 +14,7 @@ from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.raising.blockers import raise_blockers
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
     ChangeRollout,

@@ -13,7 +13,7 @@ from peerupgrade.core.model.rollout import TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.raising.blockers import raise_blockers
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipNode, apply_command
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.slots import slot_request

@@ -9,7 +9,7 @@ from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import Rollout, TurnState
 from peerupgrade.core.model.rollout_options import parse_options
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout import members as members_module
 from peerupgrade.core.rollout.commands import ChangeRollout, ResumeRollout, apply_command
 from peerupgrade.core.rollout.members import pending_members

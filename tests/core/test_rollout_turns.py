@@ -8,7 +8,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import Turn, TurnState, TurnStep
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout import unhealthy
+from peerupgrade.core.reasons.rollout_reasons import unhealthy
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.slots import slot_request

@@ -9,7 +9,7 @@ import pytest_asyncio
 from peerupgrade.cli import main
 from peerupgrade.core.messages.requests import Scan
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.reasons.members import MemberCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.data.formats import Formats
 from peerupgrade.data.rehearsal import rehearse as convert_sample
 from peerupgrade.errors import ExitCode

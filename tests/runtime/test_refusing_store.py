@@ -16,8 +16,8 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.requests import Init
-from peerupgrade.core.reasons.cluster import ClusterCode
-from peerupgrade.core.reasons.node import NodeCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons.node_reasons import NodeCode
 
 KEYS = Keys("default")
 PROTECTED = "enable-protected-configs yes"  # so that its directory can be taken away

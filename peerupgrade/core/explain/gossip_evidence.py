@@ -12,7 +12,7 @@ from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker, Trait
-from peerupgrade.core.reasons.members import unreachable
+from peerupgrade.core.reasons.member_reasons import unreachable
 
 _REBOOT_MS = 300_000  # a machine that is started again in its upgrade is back within that time
 

@@ -14,8 +14,8 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
 from peerupgrade.core.raising.probation import probation_ends_at_ms
-from peerupgrade.core.reasons import cluster
-from peerupgrade.core.reasons import rollout as reasons
+from peerupgrade.core.reasons import cluster_reasons as cluster
+from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import down_and_budget, rollout_budget, slot_budget
 from peerupgrade.core.rollout.members import (

@@ -14,9 +14,9 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.reasons import node as reasons
+from peerupgrade.core.reasons import node_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.members import callback_failed
+from peerupgrade.core.reasons.member_reasons import callback_failed
 from peerupgrade.core.refusals import (
     VERSION_RULES,
     replaced_message,

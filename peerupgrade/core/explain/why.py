@@ -17,8 +17,8 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.codes import Blocker, Trait
-from peerupgrade.core.reasons.members import MemberCode, contracted_early
-from peerupgrade.core.reasons.rollout import RolloutCode, may_need_action
+from peerupgrade.core.reasons.member_reasons import MemberCode, contracted_early
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode, may_need_action
 from peerupgrade.core.rollout.members import pending_members
 
 _PASSES_WITHIN_MS = 10_000

@@ -16,12 +16,12 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.planning import blockers, migrations
-from peerupgrade.core.planning import nodes as capacity
-from peerupgrade.core.planning.blockers import IntermediateVersion
+from peerupgrade.core.planning import capacity, migrations
+from peerupgrade.core.planning import expected_blockers as blockers
+from peerupgrade.core.planning.capacity import PlannedNode, Zone
+from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.forecast import Batch, forecast_rollout
 from peerupgrade.core.planning.migrations import PlannedConversion, PlannedSteps
-from peerupgrade.core.planning.nodes import PlannedNode, Zone
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import hold_ended

@@ -32,9 +32,11 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, members_by_name
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.probation import withdrawal_blockers
-from peerupgrade.core.reasons import cluster, data, members
+from peerupgrade.core.reasons import cluster_reasons as cluster
+from peerupgrade.core.reasons import data_reasons as data
+from peerupgrade.core.reasons import member_reasons as members
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.rollout import raise_held
+from peerupgrade.core.reasons.rollout_reasons import raise_held
 
 
 def next_acting(members: Iterable[Member]) -> Version | None:

@@ -37,7 +37,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import settle_blockers
-from peerupgrade.core.reasons.rollout import how_to_end, in_progress
+from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
 from peerupgrade.errors import RefusedError
 
 

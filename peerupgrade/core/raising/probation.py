@@ -21,7 +21,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.members import not_withdrawn
+from peerupgrade.core.reasons.member_reasons import not_withdrawn
 
 
 def begin_probation(record: ClusterRecord, snapshot: Snapshot, now_ms: int) -> ClusterRecord:

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peerupgrade.core.reasons.cluster import ClusterCode
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
 from peerupgrade.core.reasons.codes import Code
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.node import NodeCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.node_reasons import NodeCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 
 
 def every_code() -> Iterator[Code]:

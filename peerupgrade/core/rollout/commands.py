@@ -27,7 +27,7 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgra
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
-from peerupgrade.core.reasons.rollout import abort_command, how_to_end, in_progress
+from peerupgrade.core.reasons.rollout_reasons import abort_command, how_to_end, in_progress
 from peerupgrade.core.refusals import version_message
 from peerupgrade.core.rollout.changes import (
     abandon_turn,

@@ -29,7 +29,7 @@ from peerupgrade.core.raising.downgrade import (
     requested_obstacles,
 )
 from peerupgrade.core.raising.level import require_level
-from peerupgrade.core.reasons.rollout import abort_command, in_progress
+from peerupgrade.core.reasons.rollout_reasons import abort_command, in_progress
 from peerupgrade.core.rollout.changes import changes_of, check_has_effect, leave_out
 from peerupgrade.errors import RefusedError
 

@@ -14,13 +14,13 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.planning.nodes import PlannedNode
+from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.reasons.codes import Blocker, Code
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode, unreachable
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode, unreachable
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.refusals import version_message
 from peerupgrade.core.rollout.changes import with_rollout
 

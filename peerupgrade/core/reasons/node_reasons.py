@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.reasons.codes import Blocker, Code
-from peerupgrade.core.reasons.members import MemberCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
 
 
 class NodeCode(Code):
