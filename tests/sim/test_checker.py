@@ -103,7 +103,7 @@ def test_an_epoch_from_an_abandoned_primary_is_not_the_newest(checker, world):
     for store, epoch in ((world.store, 9), (old, 7)):
         reply = Claimed(epoch, view(world))
         checker.observe(world, StoreServed(store, claim, reply, store.state.record))
-    assert checker.steps.newest_epoch == 9
+    assert checker.hooks.newest_epoch == 9
 
 
 @pytest.mark.parametrize(("paused", "kept"), [(False, True), (True, False)])
