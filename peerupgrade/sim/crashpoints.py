@@ -9,80 +9,62 @@ from __future__ import annotations
 
 from typing import get_args
 
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    ConvertRecords,
-    Drain,
-    Effect,
-    Persist,
-    RunSteps,
-    RunTurnStep,
-    Switch,
-)
+from peerupgrade.core.messages import effects, requests
 from peerupgrade.core.messages.locks import LockRequest
-from peerupgrade.core.messages.requests import (
-    Admit,
-    Attach,
-    Claim,
-    Commit,
-    Convert,
-    Exclude,
-    Init,
-    Leave,
-    MoveRecords,
-    Report,
-    Request,
-)
 from peerupgrade.core.raising.acting import DecisionKind
 
 # The requests of a node that write, without commits.
-_WRITES = (Init, Admit, Attach, Report, Leave, Claim, Convert, Exclude, MoveRecords)
+_WRITES = (
+    requests.Init,
+    requests.Admit,
+    requests.Attach,
+    requests.Report,
+    requests.Leave,
+    requests.Claim,
+    requests.Convert,
+    requests.Exclude,
+    requests.MoveRecords,
+)
 _LOCAL = {
-    Persist: "persist",
-    Switch: "switch",
-    Drain: "drain",
-    RunSteps: "preparation",
-    ConvertRecords: "codec",
-    RunTurnStep: "turn",
+    effects.Persist: "persist",
+    effects.Switch: "switch",
+    effects.Drain: "drain",
+    effects.RunSteps: "preparation",
+    effects.ConvertRecords: "codec",
+    effects.RunTurnStep: "turn",
 }
 
 
-def _called(kind: type) -> str:
-    return kind.__name__.lower()
-
-
-def _lock_deed(kind: type) -> str:
-    return f"lock {_called(kind).removesuffix('lock')}"
-
-
+_LOCKS = {
+    kind: f"lock {kind.__name__.lower().removesuffix('lock')}" for kind in get_args(LockRequest)
+}
 DEEDS = (
     *_LOCAL.values(),
-    *map(_called, _WRITES),
-    *(f"commit {step}" for step in DecisionKind),
-    *(_lock_deed(kind) for kind in get_args(LockRequest)),
+    *(kind.__name__.lower() for kind in _WRITES),
+    *(f"commit {kind}" for kind in DecisionKind),
+    *_LOCKS.values(),
 )
 CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "after"))
 
 
-def deed(effect: Effect) -> str:
+def deed(effect: effects.Effect) -> str:
     """Return the name of what an effect changes, one of `DEEDS`; "" if it changes nothing."""
     match effect:
-        case CallStore(request=request):
+        case effects.CallStore(request=request):
             return stored_deed(request)
-        case CallLock(request=request):
+        case effects.CallLock(request=request):
             return lock_deed(request)
         case _:
             return _LOCAL.get(type(effect), "")
 
 
-def stored_deed(request: Request) -> str:
+def stored_deed(request: requests.Request) -> str:
     """Return the name of what a request to the store changes."""
-    if isinstance(request, Commit):
+    if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
-    return _called(type(request)) if isinstance(request, _WRITES) else ""
+    return type(request).__name__.lower() if isinstance(request, _WRITES) else ""
 
 
 def lock_deed(request: LockRequest) -> str:
     """Return the name of what a request to a lock server changes."""
-    return _lock_deed(type(request))
+    return _LOCKS[type(request)]

@@ -9,44 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
 
 from peerupgrade.core.data.servers import Question, execute_dialogue
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    ConvertRecords,
-    Drain,
-    Effect,
-    Emit,
-    MeasureChecks,
-    Operate,
-    Persist,
-    RunProbes,
-    RunSteps,
-    RunTurnStep,
-    SendPacket,
-    SendToMaster,
-    SetTimer,
-    Stopped,
-    StopSteps,
-    StopTurnStep,
-    Switch,
-    WatchMembers,
-)
-from peerupgrade.core.messages.inputs import (
-    ChecksMeasured,
-    Input,
-    Persisted,
-    PersistFailed,
-    Probed,
-    Start,
-    Switched,
-    SwitchFailed,
-    TimerFired,
-)
+from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.replies import Done, Failed, Reply
 from peerupgrade.core.messages.requests import MoveRecords, Request
 from peerupgrade.core.model.checks import Sample
@@ -56,20 +23,16 @@ from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
 from peerupgrade.sim.machines.application import COLLECTION, SimApplication, formats
-from peerupgrade.sim.machines.machine import GuardedOperations
+from peerupgrade.sim.machines.hook_runner import HookRunner, registered
+from peerupgrade.sim.machines.kernel import Kernel
+from peerupgrade.sim.machines.machine import GuardedOperations, Machine
 from peerupgrade.sim.machines.network import Network
 from peerupgrade.sim.machines.observed import EffectEmitted, Started, StoreServed
-from peerupgrade.sim.machines.programs import ProgramRunner
-from peerupgrade.sim.machines.steps import StepRunner, registered
-from peerupgrade.sim.machines.turns import TurnRunner
-from peerupgrade.sim.servers import SimStore
+from peerupgrade.sim.machines.program_runner import ProgramRunner
+from peerupgrade.sim.machines.step_runner import StepRunner
+from peerupgrade.sim.orchestrator import Orchestrator
+from peerupgrade.sim.redis_servers import SimStore
 from peerupgrade.sim.story import of_effect, outcome
-
-if TYPE_CHECKING:
-    from peerupgrade.sim.orchestrator import Orchestrator
-
-from peerupgrade.sim.machines.kernel import Kernel
-from peerupgrade.sim.machines.machine import Machine
 
 _PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
 _INSTALLS = 0.85  # share of nodes that install in a rollout
@@ -82,8 +45,8 @@ class World(Kernel):
 
     network: Network = field(init=False)
     application: SimApplication = field(init=False)
+    hooks: HookRunner = field(init=False)
     steps: StepRunner = field(init=False)
-    turns: TurnRunner = field(init=False)
     programs: ProgramRunner = field(init=False)
     orchestrators: dict[str, Orchestrator] = field(default_factory=dict)
 
@@ -91,8 +54,8 @@ class World(Kernel):
         Kernel.__post_init__(self)
         self.network = Network(self, self.rng)
         self.application = SimApplication(self, self.network, Random(self.rng.getrandbits(64)))
-        self.steps = StepRunner(self, self.network, Random(self.rng.getrandbits(64)))
-        self.turns = TurnRunner(self, Random(self.rng.getrandbits(64)))
+        self.hooks = HookRunner(self, self.network, Random(self.rng.getrandbits(64)))
+        self.steps = StepRunner(self, Random(self.rng.getrandbits(64)))
         drawn = self.rng.getstate()
         self.programs = ProgramRunner(self, Random(self.rng.getrandbits(64)))
         self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
@@ -113,7 +76,7 @@ class World(Kernel):
         machine.placing = None
         machine.paused_until_s = 0.0
         machine.watching = False
-        installed = self.versions[machine.version]
+        installed, gossip_s = self.versions[machine.version], self.config.gossip_s
         config = NodeConfig(
             id=machine.name,
             installed=installed,
@@ -124,7 +87,7 @@ class World(Kernel):
             has_own_program=machine.has_program,
             bootstrap_expect=self.config.bootstrap_expect,
             partitions=self.config.partitions,
-            gossip=machine.place if self.config.gossip_s else "",
+            gossip=machine.place if gossip_s else "",
             collections=(
                 {COLLECTION: formats(self, machine.version)} if machine.has_program else {}
             ),
@@ -141,7 +104,7 @@ class World(Kernel):
             probing=self.config.probing,
             supervision=None if machine.has_program else self.config.supervision,
             checks=self.config.checks,
-            gossiping=self._gossiping(machine),
+            gossiping=GossipConfig(machine.place, interval_s=gossip_s) if gossip_s else None,
         )
         if self.tracing:
             self.narrate(f"{machine.name} starts with {config.installed}")
@@ -150,44 +113,51 @@ class World(Kernel):
         machine.operations = GuardedOperations()
         if machine.has_program:
             self.application.begin(machine)
-        self.feed(machine, Start())
+        self.feed(machine, inputs.Start())
         self.network.subscribe(machine, members=False)
 
-    def _gossiping(self, machine: Machine) -> GossipConfig | None:
-        interval_s = self.config.gossip_s
-        return GossipConfig(machine.place, interval_s=interval_s) if interval_s else None
-
-    def perform(self, machine: Machine, effect: Effect) -> None:
+    def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Perform one effect of a node."""
         match effect:
-            case CallStore():
+            case effects.CallStore():
                 self.network.call_store(machine, effect)
-            case CallLock():
+            case effects.CallLock():
                 self.network.call_lock(machine, effect)
-            case SetTimer():
+            case effects.SetTimer():
                 self._set_timer(machine, effect)
-            case Stopped():
-                self.agenda.after(0.0, partial(self._end, machine, machine.life))
-            case WatchMembers(on):
+            case effects.Stopped():
+                self.if_alive_after(machine, 0.0, partial(self.kill, machine))
+            case effects.WatchMembers(on):
                 self._watch_members(machine, on=on)
-            case Persist():
+            case effects.Persist():
                 self._persist(machine, effect)
-            case Switch() | Drain() | RunSteps() | StopSteps() | ConvertRecords():
+            case (
+                effects.Switch()
+                | effects.Drain()
+                | effects.RunSteps()
+                | effects.StopSteps()
+                | effects.ConvertRecords()
+            ):
                 self._in_application(machine, effect)
-            case RunTurnStep() | StopTurnStep() | RunProbes() | MeasureChecks():
+            case (
+                effects.RunTurnStep()
+                | effects.StopTurnStep()
+                | effects.RunProbes()
+                | effects.MeasureChecks()
+            ):
                 self._on_machine(machine, effect)
-            case SendPacket():
+            case effects.SendPacket():
                 self.network.send_packet(machine, effect)
-            case SendToMaster(news):
+            case effects.SendToMaster(news):
                 self.network.send_to_master(machine, news)
-            case Operate() | Emit():
+            case effects.Operate() | effects.Emit():
                 self._report(machine, effect)
 
-    def _report(self, machine: Machine, effect: Operate | Emit) -> None:
+    def _report(self, machine: Machine, effect: effects.Operate | effects.Emit) -> None:
         if self.tracing:
             self.narrate(of_effect(machine.name, effect))
         self.observe(self, EffectEmitted(machine, effect))
-        if isinstance(effect, Operate):
+        if isinstance(effect, effects.Operate):
             self.programs.update(machine, runs=effect.version is not None)
         elif effect.event is EventName.UNCONFIRMED:
             self.programs.update(machine, runs=True)
@@ -195,77 +165,81 @@ class World(Kernel):
     def _in_application(
         self,
         machine: Machine,
-        effect: Switch | Drain | RunSteps | StopSteps | ConvertRecords,
+        effect: effects.Switch
+        | effects.Drain
+        | effects.RunSteps
+        | effects.StopSteps
+        | effects.ConvertRecords,
     ) -> None:
         match effect:
-            case Switch():
+            case effects.Switch():
                 self._switch(machine, effect)
-            case Drain():
+            case effects.Drain():
                 self.application.drain(machine, effect)
-            case RunSteps():
-                self.steps.begin(machine, effect)
-            case StopSteps():
+            case effects.RunSteps():
+                self.hooks.begin(machine, effect)
+            case effects.StopSteps():
                 pass  # the worst that an application can do is to continue
-            case ConvertRecords():
+            case effects.ConvertRecords():
                 self.application.convert(machine, effect)
 
     def _on_machine(
-        self, machine: Machine, effect: RunTurnStep | StopTurnStep | RunProbes | MeasureChecks
+        self,
+        machine: Machine,
+        effect: effects.RunTurnStep
+        | effects.StopTurnStep
+        | effects.RunProbes
+        | effects.MeasureChecks,
     ) -> None:
-        if isinstance(effect, RunTurnStep | StopTurnStep):
-            self.turns.perform(machine, effect)
-            return
-        result: Input
-        if isinstance(effect, RunProbes):
-            result = Probed(effect.call, self.why_unhealthy(machine))
-        else:
-            sample = Sample(float(self.versions[machine.version] == self.bad_release))
-            result = ChecksMeasured(
-                effect.call, {check.name: sample for check in self.config.checks}
-            )
-        self.feed_later(machine, self.rng.uniform(*_PROBE_S), result)
+        match effect:
+            case effects.RunTurnStep():
+                self.steps.begin(machine, effect)
+            case effects.StopTurnStep():
+                self.steps.stop(machine)
+            case effects.RunProbes(call):
+                probed = inputs.Probed(call, self.why_unhealthy(machine))
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
+            case effects.MeasureChecks():
+                sample = Sample(float(self.versions[machine.version] == self.bad_release))
+                samples = {check.name: sample for check in self.config.checks}
+                measured = inputs.ChecksMeasured(effect.call, samples)
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), measured)
 
     def _watch_members(self, machine: Machine, *, on: bool) -> None:
         machine.watching = on
         if on:
             self.network.subscribe(machine, members=True)
 
-    def _set_timer(self, machine: Machine, effect: SetTimer) -> None:
-        timer, token, life = effect.timer, effect.token, machine.life
-        machine.timers[timer] = token
+    def _set_timer(self, machine: Machine, effect: effects.SetTimer) -> None:
+        machine.timers[effect.timer] = effect.token
 
         def fire() -> None:
-            if machine.timers.get(timer) == token and machine.life == life:
-                self.feed(machine, TimerFired(timer, token))
+            if machine.timers.get(effect.timer) == effect.token:
+                self.feed(machine, inputs.TimerFired(effect.timer, effect.token))
 
         wait_s = max(0.0, (effect.at_s - self.clock_s(machine)) / machine.drift)
-        self.agenda.after(wait_s, fire)
+        self.if_alive_after(machine, wait_s, fire)
 
-    def _end(self, machine: Machine, life: int) -> None:
-        if machine.life == life:
-            self.kill(machine)
-
-    def _persist(self, machine: Machine, effect: Persist) -> None:
+    def _persist(self, machine: Machine, effect: effects.Persist) -> None:
         def saved() -> None:
             # A crash between this write and its answer leaves the new state on disk.
             if machine.disk_full:
-                self.feed_result(machine, effect, PersistFailed("no space left"))
+                self.feed_result(machine, effect, inputs.PersistFailed("no space left"))
                 return
             machine.disk = effect.state
             self.feed_result_later(
-                machine, self.rng.uniform(0.0001, 0.002), effect, Persisted(effect.state)
+                machine, self.rng.uniform(0.0001, 0.002), effect, inputs.Persisted(effect.state)
             )
 
         took_s = self.rng.uniform(0.0001, 0.004)
         machine.saved_until_s = max(self.agenda.now_s, machine.saved_until_s) + took_s
-        act = partial(self.act_when_awake, machine, machine.life, saved)
-        self.agenda.after(machine.saved_until_s - self.agenda.now_s, act)
+        self.act_later(machine, machine.saved_until_s - self.agenda.now_s, saved)
 
-    def _switch(self, machine: Machine, effect: Switch) -> None:
-        result: Input = Switched(effect.attempt)
+    def _switch(self, machine: Machine, effect: effects.Switch) -> None:
+        result: inputs.Input = inputs.Switched(effect.attempt)
         if machine.callback_fails > 0:
             machine.callback_fails -= 1
-            result = SwitchFailed(effect.attempt, "the callback failed")
+            result = inputs.SwitchFailed(effect.attempt, "the callback failed")
         took_s = self.rng.uniform(0.0, 0.02) + machine.callback_hangs_s
         self.feed_result_later(machine, took_s, effect, result)
 
@@ -276,7 +250,7 @@ class World(Kernel):
         """
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
-        assert not isinstance(request, MoveRecords)  # its steps are requests of their own
+        assert not isinstance(request, MoveRecords)  # its parts are requests of their own
         before = store.state.record
         reply, messages = store.execute(request, self.agenda.now_s)
         if self.tracing:

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from benchmarks.gossip_crowd import GossipCrowd
 from peerupgrade.core.explain.gossip_evidence import with_gossip_evidence, with_unreachable_members
 from peerupgrade.core.explain.why import find_blockers, without_false_comfort
 from peerupgrade.core.gossip.view import observe
@@ -13,10 +14,9 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnStep
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
-from peerupgrade.core.reasons.cluster import ClusterCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.rollout import RolloutCode
-from peerupgrade.sim.crowd import GossipCrowd
+from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

@@ -10,14 +10,13 @@ from random import Random
 import pytest
 
 from peerupgrade.cli.look_up.guide import page
+from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Persist, PersistedState
 from peerupgrade.errors import ExitCode
 from peerupgrade.sim.campaign import Campaign, run_seeds
-from peerupgrade.sim.checks import checker, judging
 from peerupgrade.sim.faults import FAULTS
-from peerupgrade.sim.plan import draw_config
-from peerupgrade.sim.run import run_seed
-from peerupgrade.sim.shrink import shrink
+from peerupgrade.sim.seed_plan import draw_config
+from peerupgrade.sim.seed_run import run_seed, shrink_seed
 from peerupgrade.sim.world import World
 from tests.support.waiting import wait_until
 
@@ -37,10 +36,10 @@ def test_every_seed_keeps_the_invariants_and_converges():
 def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     """An invariant that any four operating nodes break needs no fault."""
     broken = lambda operating: "S7: broken" if len(operating) == 4 else None  # noqa: E731
-    monkeypatch.setattr(judging, "mutually_understood", broken)
+    monkeypatch.setattr(invariants, "mutually_understood", broken)
     failed = run_seed(3)
     assert failed.problem == "S7: broken"
-    smallest = shrink(3, 5)
+    smallest = shrink_seed(3, 5)
     assert smallest.problem == "S7: broken"
     assert [one.kind for one in smallest.happened] == ["node started"] * 4
     assert any("operates at" in line for line in smallest.story)
@@ -101,12 +100,14 @@ def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
     def fail(*_):
         raise AssertionError("cannot be")
 
-    monkeypatch.setattr(checker, "epoch_given_once", fail)
+    monkeypatch.setattr(invariants, "epoch_given_once", fail)
     assert run_seed(1).problem == "AssertionError: cannot be"
 
 
 def test_the_same_seed_is_the_same_run_in_every_process():
-    command = "from peerupgrade.sim.run import run_seed; print(run_seed(7, tracing=True).digest)"
+    command = (
+        "from peerupgrade.sim.seed_run import run_seed; print(run_seed(7, tracing=True).digest)"
+    )
     digests = {
         subprocess.run(
             [sys.executable, "-c", command],
@@ -132,7 +133,7 @@ def test_a_machine_saves_states_in_order(seed):
     machine = world.add("a", 0)
     for number in range(20):
         world._persist(machine, Persist(PersistedState(str(number))))
-    while world.agenda.step(1.0):
+    while world.agenda.run_next(1.0):
         pass
     assert machine.disk == PersistedState("19")
 

@@ -1,4 +1,4 @@
-"""How each field of the core's types counts when two stages are compared.
+"""How each field of the core's types counts when two clusters are compared.
 
 A version or a flag counts by its value. A revision or an epoch counts only by how it compares with
 others, a token only by what equals it, and a time in the past not at all.
@@ -15,9 +15,10 @@ until the table has it.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import fields
 from enum import IntEnum
+from functools import cache
 from types import MemberDescriptorType
 from typing import Any
 
@@ -123,8 +124,8 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         NodeConfig.scheme, Membership.failure, Membership.contracted, Persistence.failures,
         Master._awaited_member, Master._since_ms,
     ),
-    # Texts and times for people, identities (the nodes of a stage are interchangeable), settings
-    # that never differ, shared data and slots (a stage has none), and what the fingerprint adds in
+    # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
+    # that never differ, shared data and slots (there are none), and what the fingerprint adds in
     # another way.
     Domain.IGNORED: (
         ClusterRecord.master, ClusterRecord.floor_revision, ClusterRecord.floor_at_ms,
@@ -193,29 +194,18 @@ def _domains() -> dict[tuple[type, str], Domain]:
 
 
 _DOMAINS = _domains()
-_known: dict[type, tuple[tuple[str, Domain], ...]] = {}
 
 
-def compared_fields(kind: type) -> tuple[tuple[str, Domain], ...]:
+@cache
+def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
     """The fields of a dataclass that count, each with its domain.
 
     Raises:
         TypeError: a field can be compared in several ways, and the table does not say how.
     """
-    if kind not in _known:
-        found = [
-            (name, _domain_of(kind, name, str(kind.__annotations__[name])))
-            for name in _field_names(kind)
-        ]
-        _known[kind] = tuple(one for one in found if one[1] is not Domain.IGNORED)
-    return _known[kind]
-
-
-def _field_names(kind: Any) -> Sequence[str]:
-    if issubclass(kind, Struct):
-        names: Sequence[str] = kind.__struct_fields__
-        return names
-    return [field.name for field in fields(kind)]
+    names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
+    found = [(name, _domain_of(kind, name, str(kind.__annotations__[name]))) for name in names]
+    return tuple(one for one in found if one[1] is not Domain.IGNORED)
 
 
 def _domain_of(kind: type, name: str, annotation: str) -> Domain:
@@ -223,6 +213,6 @@ def _domain_of(kind: type, name: str, annotation: str) -> Domain:
     if domain is None and _AMBIGUOUS.intersection(re.findall(r"\w+", annotation)):
         raise TypeError(
             f"add {kind.__name__}.{name} ({annotation}) to the table in {__name__}: how does it"
-            " count when two stages are compared?"
+            " count when two clusters are compared?"
         )
     return Domain.VALUE if domain is None else domain

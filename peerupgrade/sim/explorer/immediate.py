@@ -1,29 +1,22 @@
 """Partial-order reduction: the events that happen immediately instead of in every possible order.
 
-`StageConfig.immediate` names them. Each is an event that nobody else can notice, or one whose delay
-is the same as the delay of what led to it.
+`ClusterConfig.immediate` names them. Each is an event that nobody else can notice, or one whose
+delay is the same as the delay of what led to it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews, RecordChanged
-from peerupgrade.core.messages.requests import (
-    Claim,
-    Commit,
-    ReadRecord,
-    ReadSnapshot,
-    Report,
-    Request,
-)
 from peerupgrade.core.store import StoreState
-from peerupgrade.sim.explorer.host import Host, StageEvent
+from peerupgrade.sim.explorer.manual_host import Host, Move
 
 
 def immediate_event(
     host: Host, kinds: AbstractSet[str], store: StoreState, clock_s: float
-) -> StageEvent | None:
+) -> Move | None:
     """Return an event of a host that must not wait, if there is one."""
     if not host.awake:
         return None
@@ -32,7 +25,7 @@ def immediate_event(
             return event
     for index, asked in enumerate(host.asked):
         if asked.life == host.life and _is_immediate_request(asked.call.request, kinds, store):
-            return StageEvent("store", host.name, index)
+            return Move("store", host.name, index)
     return None
 
 
@@ -52,16 +45,20 @@ def _allows_switch(host: Host) -> bool:
     return saved is None or saving.record.acting != saved.acting
 
 
-def _is_immediate_request(request: Request, kinds: AbstractSet[str], store: StoreState) -> bool:
-    if type(request).__name__ in kinds or (isinstance(request, Commit) and request.kind in kinds):
+def _is_immediate_request(
+    request: requests.Request, kinds: AbstractSet[str], store: StoreState
+) -> bool:
+    if type(request).__name__ in kinds or (
+        isinstance(request, requests.Commit) and request.kind in kinds
+    ):
         return True
     return "read" in kinds and _changes_nothing(request, store)
 
 
-def _changes_nothing(request: Request, store: StoreState) -> bool:
+def _changes_nothing(request: requests.Request, store: StoreState) -> bool:
     """True if the request changes nothing in the store that another node looks at."""
-    if not isinstance(request, Report):
-        return isinstance(request, ReadRecord | ReadSnapshot | Claim)
+    if not isinstance(request, requests.Report):
+        return isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Claim)
     member = store.members.get(request.id)
     if member is None or member.incarnation != request.incarnation:
         return True

@@ -3,36 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import TypeVar
 
 from peerupgrade.core.data.servers import dialogue, latest_placing
-from peerupgrade.core.messages.broadcasts import (
-    Broadcast,
-    FloorAcknowledged,
-    MemberNews,
-    MemberReplaced,
-    RecordChanged,
-    Subscribed,
-)
+from peerupgrade.core.messages import broadcasts, inputs
 from peerupgrade.core.messages.effects import CallLock, CallStore, SendPacket
-from peerupgrade.core.messages.inputs import (
-    BroadcastReceived,
-    LockReplied,
-    MemberNewsReceived,
-    PacketReceived,
-    StoreReplied,
-)
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed, Reply, SnapshotRead, View
 from peerupgrade.core.messages.requests import Request
-from peerupgrade.core.model.partitions import Place
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import STORE_TIMEOUT_S, Machine
-from peerupgrade.sim.servers import SimLockServer, SimStore
+from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
 _T = TypeVar("_T")
 
@@ -55,10 +40,6 @@ class Network:
     duplication: float = 0.0
     delay_s: tuple[float, float] = CALM_DELAY_S
     parted: frozenset[str] = frozenset()
-    _uniform: Callable[[float, float], float] = field(init=False)
-
-    def __post_init__(self) -> None:
-        self._uniform = self.rng.uniform
 
     def calm(self) -> None:
         """End loss, duplication and delay."""
@@ -68,7 +49,7 @@ class Network:
 
     def delay(self, machine: Machine) -> float:
         """Draw the delay of one message to or from a machine."""
-        return self._uniform(*self.delay_s) + machine.link.delay_s
+        return self.rng.uniform(*self.delay_s) + machine.link.delay_s
 
     def _lost(self) -> bool:
         return self.loss > 0 and self.rng.random() < self.loss
@@ -83,7 +64,7 @@ class Network:
         asked_s = self.world.clock_s(machine)
 
         def answered(reply: Reply) -> None:
-            result = StoreReplied(call.requester, call.call, reply, asked_s)
+            result = inputs.StoreReplied(call.requester, call.call, reply, asked_s)
             self.world.feed_result(machine, call, result)
 
         self.request(machine, call.request, answered)
@@ -92,11 +73,11 @@ class Network:
         self, machine: Machine, request: Request, answered: Callable[[Reply], None]
     ) -> None:
         """Send a request to the servers that it concerns, and call `answered` with the answer."""
-        steps = dialogue(request, machine.placing)
+        exchange = dialogue(request, machine.placing)
 
         def go_on(replies: list[Reply] | None) -> None:
             try:
-                questions = steps.send(replies) if replies is not None else next(steps)
+                questions = exchange.send(replies) if replies is not None else next(exchange)
             except StopIteration as end:
                 answered(end.value)
                 return
@@ -108,13 +89,11 @@ class Network:
                     go_on([found[number] for number in range(len(questions))])
 
             for number, question in enumerate(questions):
-                store = self._server(machine, question.place)
+                place = question.place
+                store = self._store_of(machine) if place is None else self.world.server_of(place)
                 self._ask(machine, store, question.request, partial(take, number))
 
         go_on(None)
-
-    def _server(self, machine: Machine, place: Place | None) -> SimStore:
-        return self._store_of(machine) if place is None else self.world.server_of(place)
 
     def _ask(
         self,
@@ -155,7 +134,9 @@ class Network:
         server: SimStore | SimLockServer = store or self.world.locks[call.server - 1]
 
         def answered(reply: LockReply) -> None:
-            self.world.feed_result(machine, call, LockReplied(call.server, call.round, reply))
+            self.world.feed_result(
+                machine, call, inputs.LockReplied(call.server, call.round, reply)
+            )
 
         answer = _once(machine, answered)
 
@@ -204,7 +185,7 @@ class Network:
         def arrive() -> None:
             receiver = self.world.machines.get(place)
             if receiver is not None and not receiver.link.deaf:
-                self.world.feed(receiver, PacketReceived(effect.packet))
+                self.world.feed(receiver, inputs.PacketReceived(effect.packet))
 
         self.world.agenda.after(self.delay(machine), arrive)
         if self.duplication and self.rng.random() < self.duplication:
@@ -212,7 +193,7 @@ class Network:
 
     # --- pub/sub ----------------------------------------------------------------------------------
 
-    def send_to_master(self, machine: Machine, news: FloorAcknowledged) -> None:
+    def send_to_master(self, machine: Machine, news: broadcasts.FloorAcknowledged) -> None:
         """Send a node's own message on the members' channel."""
         store = self._store_of(machine)
 
@@ -222,47 +203,46 @@ class Network:
 
         self._send(machine, arrive, arrive)
 
-    def publish(self, messages: Sequence[Broadcast], store: SimStore) -> None:
+    def publish(self, messages: Sequence[broadcasts.Broadcast], store: SimStore) -> None:
         """Send messages to every subscriber of a server."""
         for message in messages:
-            members = isinstance(message, MemberNews)
+            members = isinstance(message, broadcasts.MemberNews)
             for machine in self.world.machines.values():
                 link = machine.link
                 if machine.node is None or (members and not machine.watching):
                     continue
-                if isinstance(message, MemberReplaced) and message.id != machine.name:
+                if isinstance(message, broadcasts.MemberReplaced) and message.id != machine.name:
                     continue
                 if link.bus_cut or link.answers_cut or self._store_of(machine) is not store:
                     continue
                 self._deliver(machine, message)
 
-    def _deliver(self, machine: Machine, message: Broadcast) -> None:
+    def _deliver(self, machine: Machine, message: broadcasts.Broadcast) -> None:
         now_s, link = self.world.agenda.now_s, machine.link
         arrives_s = now_s + self.delay(machine)
         if link.bus_reorders:
-            arrives_s += self._uniform(0.0, 0.5)
+            arrives_s += self.rng.uniform(0.0, 0.5)
         else:
             arrives_s = max(link.bus_free_s, arrives_s)
             link.bus_free_s = arrives_s
-        if isinstance(message, MemberNews) and not link.bus_reorders:
+        if isinstance(message, broadcasts.MemberNews) and not link.bus_reorders:
             link.news.append(message)
-            arrive = partial(self._deliver_news, machine, machine.life)
-            self.world.agenda.after(arrives_s - now_s, arrive)
+            arrive = partial(self._deliver_news, machine)
+            self.world.if_alive_after(machine, arrives_s - now_s, arrive)
             return
-        if isinstance(message, RecordChanged):
+        if isinstance(message, broadcasts.RecordChanged):
             learn = partial(self._learn, machine, message.record)
-            act = partial(self.world.act_when_awake, machine, machine.life, learn)
-            self.world.agenda.after(arrives_s - now_s, act)
-        event = BroadcastReceived(message, on_members_channel=isinstance(message, MemberNews))
+            self.world.act_later(machine, arrives_s - now_s, learn)
+        event = inputs.BroadcastReceived(
+            message, on_members_channel=isinstance(message, broadcasts.MemberNews)
+        )
         self.world.feed_later(machine, arrives_s - now_s, event)
 
-    def _deliver_news(self, machine: Machine, life: int) -> None:
+    def _deliver_news(self, machine: Machine) -> None:
         """Deliver all news of members that are on their way, as a busy node reads them."""
-        if machine.life != life:
-            return
         news, machine.link.news = machine.link.news, []
         if news:
-            self.world.feed(machine, MemberNewsReceived(tuple(news)))
+            self.world.feed(machine, inputs.MemberNewsReceived(tuple(news)))
 
     def subscribe(self, machine: Machine, *, members: bool) -> None:
         """Subscribe a machine, and retry until that succeeds."""
@@ -276,15 +256,20 @@ class Network:
                 return
             if members:
                 link.news.clear()
-            self.world.feed(machine, BroadcastReceived(Subscribed(), on_members_channel=members))
+            self.world.feed(
+                machine,
+                inputs.BroadcastReceived(broadcasts.Subscribed(), on_members_channel=members),
+            )
 
         self.world.agenda.after(self.delay(machine), connected)
 
-    def resubscribe(self, machine: Machine) -> None:
-        """Subscribe a machine again after its connection broke."""
-        self.subscribe(machine, members=False)
-        if machine.watching:
-            self.subscribe(machine, members=True)
+    def resubscribe(self, *machines: Machine) -> None:
+        """Subscribe the running ones of these machines again after their connections broke."""
+        for machine in machines:
+            if machine.node is not None:
+                self.subscribe(machine, members=False)
+            if machine.watching:
+                self.subscribe(machine, members=True)
 
 
 def _record_in(reply: Reply) -> ClusterRecord | None:

@@ -5,13 +5,13 @@ Theory of operation: the nodes and the store's rules are the real ones. Everythi
 nothing happens by itself: `possible` lists what can happen next, and `do` makes one of it happen.
 Time stands still unless `pass_time` is called, so leases, quarantines and locks end only on demand.
 
-A stage is cheap to copy (`clone`): hosts and servers are shared until one of the copies changes
+A cluster is cheap to copy (`clone`): hosts and servers are shared until one of the copies changes
 them. The explorer uses it to go through every order, the tests to play one.
 
     store     a request reaches the store       saved     the state is on disk
     reply     its answer reaches the node       switched  the callbacks for a version have run
     lock      a request reaches a lock server   drained   operations at the older version have ended
-    voted     its answer reaches the node       prepared  the `before` steps have run
+    voted     its answer reaches the node       prepared  the `before` hooks have run
     received  a subscription delivers           stepped   a step of a node upgrade has run
     timer     a timer fires                     probed    the program's probes have answered
 """
@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar, assert_never
+from typing import NamedTuple, TypeVar
 
 from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.config import NodeConfig
@@ -36,9 +36,10 @@ from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.sim.explorer.host import Asked, Draws, Host, StageEvent, Work, numbered
 from peerupgrade.sim.explorer.immediate import immediate_event, queue_newest
-from peerupgrade.sim.servers import SimLockServer, SimStore
+from peerupgrade.sim.explorer.manual_host import Asked, Draws, Host, Move, numbered
+from peerupgrade.sim.machines.machine import operating_node
+from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
 _T = TypeVar("_T")
 
@@ -47,8 +48,8 @@ _SETTLE_EVENTS_MAX = 2000
 
 
 @dataclass(frozen=True, slots=True)
-class StageConfig:
-    """The size and the settings of a stage.
+class ClusterConfig:
+    """The size and the settings of a cluster.
 
     Attributes:
         lock_servers: with a single one, which is the store, a lock request and its answer are one
@@ -93,16 +94,16 @@ class Journal:
     """
 
     served: list[ServedRequest] = field(default_factory=list)
-    operated: list[tuple[str, Version | None, str]] = field(default_factory=list)
+    operated: list[tuple[str, effects.Operate]] = field(default_factory=list)
     steps_begun: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
     steps_done: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
 
 
 @dataclass(slots=True)
-class Stage:
+class ManualCluster:
     """The cluster. `hosts` and `store` are shared with clones: only the methods may change them."""
 
-    config: StageConfig
+    config: ClusterConfig
     hosts: dict[str, Host] = field(default_factory=dict)
     store: SimStore = field(init=False)
     locks: tuple[SimLockServer, ...] = field(init=False)
@@ -115,12 +116,12 @@ class Stage:
         self.store = SimStore(self.config.with_replica)
         self.locks = tuple(SimLockServer() for _ in range(self.config.lock_servers - 1))
 
-    def clone(self) -> Stage:
-        """Return a stage that changes independently."""
+    def clone(self) -> ManualCluster:
+        """Return a cluster that changes independently."""
         self._owned, self._owns_servers = frozenset(), False
-        stage = copy(self)
-        stage.hosts, stage._journal = dict(self.hosts), Journal()  # noqa: SLF001 - its own class
-        return stage
+        cluster = copy(self)
+        cluster.hosts, cluster._journal = dict(self.hosts), Journal()  # noqa: SLF001 - its own class
+        return cluster
 
     def _own(self, name: str) -> Host:
         if name not in self._owned:
@@ -155,28 +156,16 @@ class Stage:
 
     def operating(self) -> list[OperatingNode]:
         """Return every node that operates now, paused ones included."""
-        found = []
-        for host in self.hosts.values():
-            membership = host.node.membership if host.node is not None else None
-            if membership is None or membership.operating is None:
-                continue
-            if self.config.lease_s and self.clock_s >= membership.lease.deadline_s:
-                continue  # every guarded operation checks the clock first
-            config = membership.config
-            start = (membership.persisted_state.token, membership.incarnation)
-            found.append(
-                OperatingNode(
-                    host.name,
-                    start,
-                    config.installed,
-                    config.lowest,
-                    membership.operating,
-                    provisional=membership.provisional or host.shown,
-                )
-            )
-        return found
+        return [
+            operating_node(host.node.membership, host.shown)
+            for host in self.hosts.values()
+            if host.node is not None
+            and host.node.membership.operating is not None
+            # Every guarded operation checks the clock first.
+            and not (self.config.lease_s and self.clock_s >= host.node.membership.lease.deadline_s)
+        ]
 
-    def possible(self) -> list[StageEvent]:
+    def possible(self) -> list[Move]:
         """Return everything that can happen next by itself, in a fixed order."""
         events = []
         for host in self.hosts.values():
@@ -193,12 +182,12 @@ class Stage:
 
     # --- events -----------------------------------------------------------------------------------
 
-    def do(self, event: StageEvent) -> None:
+    def do(self, event: Move) -> None:
         """Make one of the possible events happen."""
         self._do(event)
         self._do_immediate()
 
-    def _do(self, event: StageEvent) -> None:
+    def _do(self, event: Move) -> None:
         host = self._own(event.host)
         match event.kind:
             case "store":
@@ -207,7 +196,10 @@ class Stage:
                 self._reach_lock(host, event.which)
             case "reply":
                 reply, host.replies = _taken(host.replies, event.which)
-                self._reply(host, reply)
+                is_own = reply.requester is effects.Requester.MEMBERSHIP
+                if is_own and host.slept_at_call is not None and reply.call > host.slept_at_call:
+                    host.slept_at_call = None
+                self._feed(host, reply)
             case "voted":
                 vote, host.votes = _taken(host.votes, event.which)
                 self._feed(host, vote)
@@ -270,26 +262,13 @@ class Stage:
                 host.asked = tuple(sorted((*host.asked, asked), key=lambda one: one.call.requester))
                 if effect.requester is effects.Requester.MEMBERSHIP:
                     host.called = effect.call
-            case effects.CallLock():
-                host.locking = (*host.locking, effect)
-            case effects.SetTimer(timer):
-                host.timers[timer] = effect
-            case effects.WatchMembers(on):
-                host.watching, host.member_messages = on, (Subscribed(),) if on else ()
-            case (
-                effects.Persist()
-                | effects.Switch()
-                | effects.Drain()
-                | effects.RunSteps()
-                | effects.StopSteps()
-                | effects.RunTurnStep()
-                | effects.RunProbes()
-            ):
-                self._begin_work(host, effect)
+            case effects.RunTurnStep(order):
+                host.ordered = order
+                self._journal.steps_begun.append((host.name, order))
             case effects.SendToMaster(message):
                 self._publish([message])
-            case effects.Operate(version, reason):
-                self._journal.operated.append((host.name, version, reason))
+            case effects.Operate():
+                self._journal.operated.append((host.name, effect))
             case effects.Stopped():
                 host.stopped = True
                 host.end_process()
@@ -298,19 +277,9 @@ class Stage:
             case effects.ConvertRecords() | effects.MeasureChecks():
                 raise AssertionError("no program here has a collection or checks")
             case _:
-                assert_never(effect)
-
-    def _begin_work(self, host: Host, work: Work) -> None:
-        host.begin(work)
-        if isinstance(work, effects.RunTurnStep):
-            self._journal.steps_begun.append((host.name, work.order))
+                host.begin(effect)
 
     # --- messages ---------------------------------------------------------------------------------
-
-    def _reply(self, host: Host, reply: inputs.StoreReplied) -> None:
-        if host.slept_at_call is not None and reply.requester is effects.Requester.MEMBERSHIP:
-            host.slept_at_call = None if reply.call > host.slept_at_call else host.slept_at_call
-        self._feed(host, reply)
 
     def _reach_store(self, host: Host, which: int) -> None:
         asked, host.asked = _taken(host.asked, which)
@@ -512,7 +481,7 @@ class Stage:
             self.do(event)
         raise AssertionError("L1: it never comes to rest")
 
-    def _is_due(self, event: StageEvent) -> bool:
+    def _is_due(self, event: Move) -> bool:
         if event.timer is None:
             return True
         return self.hosts[event.host].timers[event.timer].at_s <= self.clock_s

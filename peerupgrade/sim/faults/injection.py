@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import TypeAlias
+from typing import Concatenate, ParamSpec, TypeAlias
 
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.world import World
 
+_Options = ParamSpec("_Options")
+
 
 @dataclass(slots=True)
-class Hand:
-    """The hand that makes one fault happen."""
+class Injection:
+    """One occurrence of a fault."""
 
     world: World
     rng: Random
@@ -38,13 +40,35 @@ class Hand:
         setattr(thing, name, value)
         self.later(low_s, high_s, lambda: setattr(thing, name, type(value)()))
 
+    def unset_for_a_while(self, thing: object, name: str, low_s: float, high_s: float) -> None:
+        """Clear a flag, and set it again after a while."""
+        setattr(thing, name, False)
+        self.later(low_s, high_s, lambda: setattr(thing, name, True))
+
     def later(self, low_s: float, high_s: float, action: Callable[[], object]) -> None:
         """Act after a while."""
         self.world.agenda.after(self.rng.uniform(low_s, high_s), action)
+
+    def restart(self, machine: Machine, low_s: float, high_s: float) -> None:
+        """Kill a machine's process, and start it again after a while."""
+        self.world.kill(machine)
+        self.revive_later(low_s, high_s, machine)
 
     def revive_later(self, low_s: float, high_s: float, machine: Machine) -> None:
         """Start a machine's process again, after a while."""
         self.later(low_s, high_s, lambda: self.world.revive(machine))
 
 
-Fault: TypeAlias = Callable[[Hand], bool]  # False if the fault could not happen
+Fault: TypeAlias = Callable[[Injection], bool]  # False if the fault could not happen
+
+
+def on_a_machine(
+    happen: Callable[Concatenate[Injection, Machine, _Options], bool | None],
+) -> Callable[Concatenate[Injection, _Options], bool]:
+    """Make a fault of a function that strikes a running machine, or returns False if it cannot."""
+
+    def strike(fault: Injection, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:
+        machine = fault.pick_machine()
+        return machine is not None and happen(fault, machine, *args, **kwargs) is not False
+
+    return strike

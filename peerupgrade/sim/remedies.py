@@ -7,21 +7,14 @@ from collections.abc import Collection
 from peerupgrade.core.calendar.windows import ALWAYS
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.replies import Refused, SnapshotRead
-from peerupgrade.core.messages.requests import (
-    Exclude,
-    ReadSnapshot,
-    ReleaseHold,
-    Resolve,
-    ReturnSlot,
-    SlotOutcome,
-)
+from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.data import DataCode
-from peerupgrade.core.reasons.members import MemberCode
-from peerupgrade.core.reasons.rollout import RolloutCode
+from peerupgrade.core.reasons.data_reasons import DataCode
+from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, ResumeRollout, RetryNode
 from peerupgrade.core.rollout.turns import installs_version
 from peerupgrade.sim.machines.application import COLLECTION
@@ -40,7 +33,7 @@ _GONE = (
 
 def current_blockers(world: World) -> list[Blocker]:
     """Return the blockers that `why` would list."""
-    reply = world.execute(ReadSnapshot(), "operator")
+    reply = world.execute(requests.ReadSnapshot(), "operator")
     assert isinstance(reply, SnapshotRead)
     return find_blockers(reply.snapshot, reply.snapshot.now_ms)
 
@@ -49,7 +42,7 @@ def help_out(world: World) -> None:
     """Follow the remedies, start stopped nodes, and upgrade the others one release at a time."""
     record = world.store.state.record
     if record is not None and record.hold is not None:
-        world.execute(ReleaseHold("operator"), "operator")
+        world.execute(requests.ReleaseHold("operator"), "operator")
     _end_long_rollout(world)
     _return_slots(world)
     # What a node itself says is newer than what is known about the one that ran before it.
@@ -98,7 +91,7 @@ def _remove(world: World, blocker: Blocker, refused: Collection[str]) -> None:
         ):
             _exclude_old_self(world, blocker.subject)  # its agent has ended, and has said why
         case DataCode.PARKED:
-            world.execute(Resolve(COLLECTION, "", "retry", "operator"), "operator")
+            world.execute(requests.Resolve(COLLECTION, "", "retry", "operator"), "operator")
         case _:
             _help_rollout(world, blocker)
 
@@ -123,14 +116,11 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     complete = record is not None and record.data == record.acting
     may_upgrade = is_too_old or (complete and not returning)
     if machine.version < newest and may_upgrade and (node is None or at_acting):
-        world.kill(machine)
-        machine.version += 1
-        world.start(machine)
+        world.restart(machine, machine.version + 1)
     elif node is None:
         world.start(machine)
     elif node.membership.config.installed != installed:
-        world.kill(machine)  # run what was installed meanwhile
-        world.start(machine)
+        world.restart(machine)  # run what was installed meanwhile
 
 
 def _return_slots(world: World) -> None:
@@ -138,8 +128,8 @@ def _return_slots(world: World) -> None:
     for node_id, slot in list(world.store.state.slots.items()):
         if not slot.rollout_id:
             known = node_id in world.store.state.members
-            outcome = SlotOutcome.UNUSED if known else SlotOutcome.GONE
-            world.execute(ReturnSlot(node_id, "operator", outcome), "operator")
+            outcome = requests.SlotOutcome.UNUSED if known else requests.SlotOutcome.GONE
+            world.execute(requests.ReturnSlot(node_id, "operator", outcome), "operator")
 
 
 def _help_rollout(world: World, blocker: Blocker) -> None:
@@ -173,8 +163,7 @@ def _restart(world: World, name: str) -> None:
     machine = world.machines.get(name)
     if machine is not None and machine.node is not None:
         machine.spoiled = None
-        world.kill(machine)
-        world.start(machine)
+        world.restart(machine)
 
 
 def _install_by_hand(world: World, name: str) -> None:
@@ -186,11 +175,8 @@ def _install_by_hand(world: World, name: str) -> None:
     wanted = installs_version(turn, world.store.state.members.get(name))
     if turn.task and record is not None and record.acting is not None:
         wanted = max(record.acting, world.versions[machine.version])
-    if wanted is None:
-        return
-    world.kill(machine)
-    machine.version = world.versions.index(wanted)
-    world.start(machine)
+    if wanted is not None:
+        world.restart(machine, world.versions.index(wanted))
 
 
 def _is_upgrading(world: World, machine: Machine) -> bool:
@@ -208,18 +194,14 @@ def _install_older(world: World, name: str) -> None:
     if machine is None or machine.version == 0 or record is None:
         return
     if record.acting is None or world.versions[machine.version - 1] >= record.acting:
-        world.kill(machine)
-        machine.version -= 1
-        world.start(machine)
+        world.restart(machine, machine.version - 1)
 
 
 def _install_newer(world: World, name: str) -> None:
     """Install the next release: there is shared data that this one does not know."""
     machine = world.machines.get(name)
     if machine is not None and machine.version + 1 < len(world.versions):
-        world.kill(machine)
-        machine.version += 1
-        world.start(machine)
+        world.restart(machine, machine.version + 1)
 
 
 def _exclude_old_self(world: World, name: str) -> None:
@@ -234,31 +216,24 @@ def _exclude_old_self(world: World, name: str) -> None:
             return
         if membership.persisted_state.token == member.token:
             return  # the answer to its admission is still under way
-    request = Exclude(name, "operator", "not running", True, member.incarnation)
+    request = requests.Exclude(name, "operator", "not running", True, member.incarnation)
     world.execute(request, "operator")
 
 
 def _follow_refusal(world: World, machine: Machine) -> None:
     """Restart a refused node as the refusal says."""
     refusal = machine.node.membership.refusal if machine.node is not None else None
+    rule, other = (refusal.rule, refusal.other) if refusal is not None else ("", None)
     world.kill(machine)
-    if refusal is not None and refusal.rule == Rule.NAME_TAKEN:
-        _exclude_after_loss(world, machine, refusal)
-    if refusal is not None and refusal.rule == Rule.LEVEL_TOO_LOW:
-        machine.level += 1
-    if refusal is not None and refusal.rule == Rule.LEVEL_TOO_HIGH:
-        machine.level -= 1
-    if refusal is not None and refusal.rule.startswith("lowest_above") and machine.version > 0:
-        machine.version -= 1
-    if refusal is not None and refusal.rule.startswith("installed_below"):
+    if rule == Rule.NAME_TAKEN and other is not None and not world.is_running(machine.name):
+        request = requests.Exclude(machine.name, "operator", "disk lost", True, other.incarnation)
+        world.execute(request, "operator")
+    elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH):
+        machine.level += 1 if rule == Rule.LEVEL_TOO_LOW else -1
+    elif rule.startswith("lowest_above"):
+        machine.version = max(machine.version - 1, 0)
+    elif rule.startswith("installed_below"):
         machine.version = min(machine.version + 1, len(world.versions) - 1)
-    if refusal is not None and refusal.rule in (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND):
+    elif rule in (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND):
         machine.disk, machine.disk_lost = PersistedState(), True
     world.start(machine)
-
-
-def _exclude_after_loss(world: World, machine: Machine, refusal: Refused) -> None:
-    if refusal.other is not None and not world.is_running(machine.name):
-        incarnation = refusal.other.incarnation
-        request = Exclude(machine.name, "operator", "disk lost", True, incarnation)
-        world.execute(request, "operator")

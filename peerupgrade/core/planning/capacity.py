@@ -1,0 +1,96 @@
+"""The nodes of a plan: their order, their zones and the capacity that remains."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+from msgspec import Struct
+
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.names import join_names, sort_naturally
+from peerupgrade.core.model.snapshot import Snapshot, is_down
+from peerupgrade.core.planning.forecast import After, Batch
+from peerupgrade.core.planning.request import PlanRequest
+from peerupgrade.core.rollout.members import turn_order
+
+
+class PlannedNode(Struct, frozen=True):
+    """One member in the order of a plan.
+
+    Attributes:
+        member: as the store knows it.
+        is_reachable: False if its lease has ended or gossip cannot reach it.
+        is_master: whether it is master now.
+        hands_over: whether it hands mastership over before it is taken down.
+        slot_by: owner of its slot; "": none.
+        serves: whether it is reachable, and operates at the acting version.
+    """
+
+    member: Member
+    is_reachable: bool
+    is_master: bool
+    hands_over: bool
+    slot_by: str
+    serves: bool
+
+
+class Zone(Struct, frozen=True):
+    """A zone: its members, the serving ones, and the maximum that may be down together."""
+
+    name: str
+    members: int
+    serving: int
+    down_max: int
+
+
+def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]:
+    """Return every member, in the order of the rollout."""
+    record, others = snapshot.record, len(snapshot.members) > 1
+    master, unreachable = record.master if record is not None else "", set(request.unreachable)
+    found = []
+    for member in snapshot.members.values():
+        away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)
+        is_lost = member.id in unreachable or member.has_lease_ended(snapshot.now_ms)
+        reachable = away or not is_lost
+        serves = record is not None and reachable and not is_down(record, member)
+        is_master, owner = member.id == master, slot.by if slot else ""
+        found.append(PlannedNode(member, reachable, is_master, is_master and others, owner, serves))
+    return sorted(found, key=lambda node: turn_order(node.member, master, request.strategy))
+
+
+def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[list[PlannedNode]]:
+    """Group nodes that may be down together; batches overlap unless one waits for all others."""
+    by_name, groups = {node.member.id: node for node in nodes}, list[list[PlannedNode]]()
+    for batch in batches:
+        if not groups or batch.after is not After.PLACE:
+            groups.append([])
+        groups[-1] += (by_name[name] for name in batch.members)
+    return groups
+
+
+def zone_summaries(
+    nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
+) -> tuple[Zone, ...]:
+    """Return the zones with their capacity; `groups`: see `overlapping`."""
+    members = Counter(node.member.zone for node in nodes)
+    serving, down = Counter(node.member.zone for node in nodes if node.serves), Counter[str]()
+    for group in groups:
+        for zone, count in Counter(node.member.zone for node in group).items():
+            down[zone] = max(down[zone], min(budget, count))
+    return tuple(
+        Zone(name, members[name], serving[name], down[name]) for name in sort_naturally(members)
+    )
+
+
+def capacity_warnings(
+    nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
+) -> tuple[str, ...]:
+    """Return a warning if few nodes serve while most are down; `groups`: see `overlapping`."""
+    losses = ([node.member.id for node in group if node.serves][:budget] for group in groups)
+    serving, down = sum(node.serves for node in nodes), max(losses, key=len, default=[])
+    left = serving - len(down)
+    if not down or (left and (len(down) == 1 or left * 2 >= serving)):
+        return ()
+    serve = f"only {left} of {serving} nodes would serve" if left else "no node would serve"
+    return (f"{serve} while {join_names(down)} {'is' if len(down) == 1 else 'are'} down",)
