@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peerupgrade.core.explain.why import without_false_alarms
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
@@ -88,6 +89,15 @@ def test_blockers_of_a_raise(changes, members, code):
     assert code in [blocker.code for blocker in raise_blockers(view, view.now_ms)]
     step = decide(view)
     assert step is None or step.kind not in (DecisionKind.FLOOR, DecisionKind.RAISED)
+
+
+def test_a_member_that_has_just_returned_to_service_is_no_alarm():
+    returned = member("a", operating=None, operating_revision=0, changed_at_ms=999_000)
+    found = all_blockers(snapshot(record(), returned), 1_000_000)
+    (fresh,) = without_false_alarms(found, 1_000_000, ())
+    (late,) = without_false_alarms(found, 1_020_000, ())
+    assert (fresh.is_urgent, fresh.may_be_gone) == (False, False)
+    assert (late.is_urgent, late.may_be_gone) == (True, True)
 
 
 def test_no_raise_without_a_serving_member_to_convert_data():

@@ -27,7 +27,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout import budget, stages
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import pending_members
-from peerupgrade.core.rollout.order import _is_alone
+from peerupgrade.core.rollout.order import goes_alone
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
@@ -147,7 +147,7 @@ class _Queue:
         batch = list[str]()
         while not batch or (self.is_next_independent and len(batch) < count):
             batch.append(waiting.popleft()[1].id)
-            self.is_next_independent = bool(waiting) and not _is_alone(self._record, waiting[0][1])
+            self.is_next_independent = bool(waiting) and not goes_alone(self._record, waiting[0][1])
         if waiting:
             heappush(self._zones, (waiting[0][0], waiting))
         return tuple(batch)

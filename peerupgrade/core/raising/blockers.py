@@ -46,11 +46,6 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import raise_held
 
 
-def next_acting(members: Iterable[Member]) -> Version | None:
-    """Return the lowest installed version of all members, reachable or not."""
-    return min((member.installed for member in members), default=None)
-
-
 def lowest_installed(snapshot: Snapshot) -> Version | None:
     """Return the lowest installed version of all members, reachable or not: the next acting one."""
     installed = groups.by_installed(snapshot)

@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import CollectionProgress, StepProgress
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.steps import StepPhase
@@ -234,7 +235,7 @@ def steps_not_begun(
 def _runners_text(able: Collection[str], version: Version) -> str:
     if not able:
         return f"start a program that registers the steps of {version}"
-    return f"wait: they run where they are registered, on {', '.join(able)}"
+    return f"wait: they run where they are registered, on {join_names(able)}"
 
 
 def steps_paused(steps: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:

@@ -11,6 +11,7 @@ from peerupgrade.core.model.member import (
     Member,
     health_text,
 )
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait
@@ -122,7 +123,7 @@ def older_version(
     if not_rolled_back:
         action = (
             "roll out a release that works: peerupgrade upgrade start VERSION; the last rollback"
-            f" has left out {', '.join(not_rolled_back)}"
+            f" has left out {join_names(not_rolled_back)}"
         )
     if was_downgraded:
         action = (
@@ -208,10 +209,12 @@ def unreachable(name: str, since_ms: int) -> Blocker:
 
 def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
     """The member has not switched to the acting version (R13)."""
+    # A node that returns from its upgrade without a restart is admitted again, but does not join.
+    admitted_ms = member.changed_at_ms if member.operating is None else member.joined_at_ms
     return Blocker(
         MemberCode.NOT_CONFIRMED,
         member.id,
-        max(record.raised_at_ms, member.joined_at_ms),
+        max(record.raised_at_ms, admitted_ms),
         f"{member.id} has not confirmed that it operates at {record.acting}",
         f"check {member.id}: start it again",
         may_be_gone=True,

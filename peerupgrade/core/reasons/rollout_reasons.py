@@ -186,7 +186,7 @@ def raise_held(record: ClusterRecord) -> Blocker:
         code = RolloutCode.ROLLBACK
         action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
         evidence = (
-            f"{', '.join(rollout.rolling_back)}: rolled back to the previous version; the acting"
+            f"{join_names(rollout.rolling_back)}: rolled back to the previous version; the acting"
             " version is held until the rollout ends"
         )
     elif rollout.pause is not None:
@@ -551,6 +551,6 @@ def budget_spent(
         RolloutCode.BUDGET_SPENT,
         member.id,
         since_ms,
-        f"{member.id} is next, and at most {budget} may be down at once: {', '.join(down)}",
+        f"{member.id} is next, and at most {budget} may be down at once: {join_names(down)}",
         "; or ".join(remedies),
     )

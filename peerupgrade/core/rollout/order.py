@@ -50,14 +50,14 @@ def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) 
     if len(known) >= budget:  # mutant: R29v
         return []
     found, down = [first], {*known, first.id}
-    for member in () if _is_alone(record, first) else candidates:
+    for member in () if goes_alone(record, first) else candidates:
         if one_zone and member.zone != first.zone:
             continue
         counts_down = down - {member.id} if is_below_acting(record, member) else down
         if (
             len(found) == _TOGETHER_MAX
             or len(counts_down) >= budget
-            or _is_alone(record, member)
+            or goes_alone(record, member)
             or _budget_kind(record, member) != _budget_kind(record, first)
         ):
             break
@@ -73,7 +73,7 @@ def _budget_kind(record: ClusterRecord, member: Member) -> tuple[bool, bool, boo
     return rolls_back, is_unhealthy(member), is_below_acting(record, member)
 
 
-def _is_alone(record: ClusterRecord, member: Member) -> bool:
+def goes_alone(record: ClusterRecord, member: Member) -> bool:
     """True for members that wait until all other node upgrades have ended."""
     return member.id == record.master or is_last(member)
 
@@ -115,7 +115,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
     first = next(up, None)
     if first is None:
         return
-    if rollout.turns and _is_alone(record, first):  # mutant: turn last
+    if rollout.turns and goes_alone(record, first):  # mutant: turn last
         return
     yield first
     yield from up

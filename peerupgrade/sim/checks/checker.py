@@ -16,7 +16,6 @@ from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.raising.blockers import next_acting
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.hold_check import HoldCheck
 from peerupgrade.sim.checks.hook_check import HookCheck
@@ -282,7 +281,7 @@ class Checker:
         self._check_reported(world, store)
         if before is not None:
             self._check_freeze(world, store, before, record)
-        lowest = next_acting(store.state.members.values())
+        lowest = min((one.installed for one in store.state.members.values()), default=None)
         if record.rollout_holds_raise and record.acting and lowest and lowest > record.acting:
             self.coverage.note("S21")
         if before is not None and record.downgrades > before.downgrades:

@@ -10,7 +10,6 @@ from peerupgrade.core.messages.replies import Done, Reply
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.raising.blockers import next_acting
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.redis_servers import SimStore
@@ -31,7 +30,7 @@ class HoldCheck:
             if isinstance(reply, Done):
                 assert record is not None
                 self.hold, self.generation = record.hold, record.generation
-                lowest = next_acting(store.state.members.values())
+                lowest = min((one.installed for one in store.state.members.values()), default=None)
                 if record.acting and lowest and lowest > record.acting:
                     self.coverage.note("S12")
         elif record is not None and record.hold is None:
