@@ -11,8 +11,8 @@ from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.keyring_file import KeyringFile
 from peerupgrade.core.messages.packets import Ack, Digest, Heartbeat
 from peerupgrade.wire.frames import Frames
-from peerupgrade.wire.guards import SourceLimits
 from peerupgrade.wire.keyring import Key, Keyring
+from peerupgrade.wire.packet_guards import SourceLimits
 
 ABOUT = "sealing and opening a gossip packet with 7 heartbeats, and sending it over loopback"
 LASTS = "about 10 s"

@@ -31,7 +31,7 @@ from peerupgrade.loadtest.worker import BusFilter, NodeWorker, noted, run_nodes
 from peerupgrade.ports import Bus, Store
 from peerupgrade.runtime.driver import Ports
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings
 
 

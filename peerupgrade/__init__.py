@@ -32,8 +32,8 @@ if TYPE_CHECKING:
         VersionError,
     )
     from peerupgrade.runtime.node import Node
-    from peerupgrade.runtime.program.steps import StepContext
-    from peerupgrade.runtime.program.turns import BuiltInSteps, TurnContext
+    from peerupgrade.runtime.program.hook_callbacks import StepContext
+    from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
 __version__ = "0.2.0.dev1"
@@ -66,7 +66,7 @@ __all__ = [
 __all__ += list(EXPORTS)
 
 _HOMES = {
-    "BuiltInSteps": "peerupgrade.runtime.program.turns",
+    "BuiltInSteps": "peerupgrade.runtime.program.turn_callbacks",
     "Check": "peerupgrade.core.model.checks",
     "Client": "peerupgrade.api.client",
     "Collection": "peerupgrade.data.collection",
@@ -75,8 +75,8 @@ _HOMES = {
     "Probing": "peerupgrade.runtime.node",
     "Record": "peerupgrade.data.collection",
     "Settings": "peerupgrade.settings",
-    "StepContext": "peerupgrade.runtime.program.steps",
-    "TurnContext": "peerupgrade.runtime.program.turns",
+    "StepContext": "peerupgrade.runtime.program.hook_callbacks",
+    "TurnContext": "peerupgrade.runtime.program.turn_callbacks",
 }
 
 

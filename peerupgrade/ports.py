@@ -35,7 +35,7 @@ class Store(Protocol):
         """
         ...
 
-    def send_to_master(self, news: FloorAcknowledged) -> None:
+    def send_to_master(self, message: FloorAcknowledged) -> None:
         """Send a message on the members' channel, without waiting. It may be lost."""
         ...
 
@@ -165,7 +165,7 @@ class Transport(Protocol):
 
         Args:
             to: `host:port` with an IP address.
-            packet: if it has more news than fit, the last ones are left out.
+            packet: if it has more message than fit, the last ones are left out.
         """
         ...
 

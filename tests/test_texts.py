@@ -16,7 +16,7 @@ from peerupgrade.api.tokens import read_tokens
 from peerupgrade.cli.options.strategy import ChosenStrategy
 from peerupgrade.errors import ConfigError
 from peerupgrade.fleet.clusters import read_fleet
-from peerupgrade.runtime.versions import VersionReader, read_scheme
+from peerupgrade.runtime.version_reader import VersionReader, read_scheme
 from peerupgrade.settings import Settings
 from peerupgrade.wire.keyring import Key
 

@@ -38,7 +38,7 @@ from peerupgrade.errors import ConfigError, FrameError, FrameFault
 from peerupgrade.ports import SendFault, Traffic
 from peerupgrade.settings import Settings
 from peerupgrade.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
-from peerupgrade.wire.guards import SourceLimits
+from peerupgrade.wire.packet_guards import SourceLimits
 
 _log = logging.getLogger(__name__)
 

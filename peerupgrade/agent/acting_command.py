@@ -10,7 +10,7 @@ from peerupgrade.runtime.program.calling import call
 from peerupgrade.secrecy import masked
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import RunStep, TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 _TIMEOUT_S = 60.0
 

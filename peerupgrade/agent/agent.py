@@ -68,8 +68,8 @@ from peerupgrade.runtime.connections import (
     hold_embedded_store,
     state_directory,
 )
-from peerupgrade.runtime.program.turns import ReadInstalled
-from peerupgrade.runtime.versions import read_scheme
+from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
+from peerupgrade.runtime.version_reader import read_scheme
 from peerupgrade.runtime.waiters import finishes_within
 from peerupgrade.settings import Settings, split_address
 

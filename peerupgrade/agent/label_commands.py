@@ -10,7 +10,7 @@ from peerupgrade.runtime.program.calling import call
 if TYPE_CHECKING:
     from peerupgrade.agent.node import AgentNode
     from peerupgrade.agent.settings import AgentSettings
-    from peerupgrade.runtime.program.turns import RunStep, TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 
 async def read_labels(settings: AgentSettings) -> dict[str, str]:

@@ -26,7 +26,7 @@ from peerupgrade.secrecy import masked
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.program.application import LookUp
-    from peerupgrade.runtime.program.turns import RunStep, TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 _VERSION = "{version}"
 _SHELL = re.compile(r"(ba|da|a|k|z)?sh")

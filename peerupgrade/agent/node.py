@@ -27,7 +27,7 @@ from peerupgrade.runtime.connections import Connect, open_ports
 from peerupgrade.runtime.failing_commands import report_failing_commands
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.application import LookUp
-from peerupgrade.runtime.program.turns import ReadInstalled
+from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
 from peerupgrade.runtime.receivers import Notifying
 from peerupgrade.settings import Settings
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from threading import Lock
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.api.view import OutputLine
+from peerupgrade.api.node_view import OutputLine
 from peerupgrade.secrecy import masked
 
 _FILE = "output.log"

@@ -8,7 +8,7 @@ from peerupgrade.agent.command_line import check_placeholders
 from peerupgrade.agent.programs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
-from peerupgrade.runtime.program.turns import IsStepDone, RunStep, TurnContext
+from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, TurnContext
 from peerupgrade.secrecy import masked
 
 log = logging.getLogger("peerupgrade")

@@ -49,7 +49,7 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.runtime.program.calling import call
-from peerupgrade.runtime.program.turns import (
+from peerupgrade.runtime.program.turn_callbacks import (
     IsStepDone,
     ReadInstalled,
     RunStep,

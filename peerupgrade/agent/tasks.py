@@ -21,7 +21,7 @@ from peerupgrade.runtime.program.calling import call
 if TYPE_CHECKING:
     from peerupgrade.agent.settings import AgentSettings
     from peerupgrade.agent.steps import TurnSteps
-    from peerupgrade.runtime.program.turns import TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 RESTART = "restart"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from msgspec.structs import asdict, replace
 
 from peerupgrade.api.concerns import make_headline, shown_concerns
+from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.responses import (
     cluster_response,
     freshness,
@@ -27,7 +28,6 @@ from peerupgrade.api.responses import (
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.members import Member
-from peerupgrade.api.view import ClusterReport, NodeView
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.model.record import ClusterRecord
 

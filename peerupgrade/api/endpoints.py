@@ -26,7 +26,7 @@ _HTML = "text/html; charset=utf-8"
 _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 
 
-class NodeOperations:
+class NodeEndpoints:
     """The answering node."""
 
     live = Get(
@@ -82,7 +82,7 @@ class NodeOperations:
     )
 
 
-class PageOperations:
+class PageEndpoints:
     """Pages for browsers."""
 
     guide = Get(
@@ -140,7 +140,7 @@ class PageOperations:
     )
 
 
-class ClusterOperations:
+class ClusterEndpoints:
     """The cluster and its acting version."""
 
     cluster = Get(
@@ -183,7 +183,7 @@ class ClusterOperations:
     )
 
 
-class MemberOperations:
+class MemberEndpoints:
     """Members."""
 
     members = Get("/v1/members", NoParameters, Members, "List the members.")
@@ -220,7 +220,7 @@ class MemberOperations:
     )
 
 
-class DataOperations:
+class DataEndpoints:
     """Shared data."""
 
     pause_data = Post("/v1/data/pause", Reason, status.ClusterRecord, "Pause data conversion.")
@@ -241,7 +241,7 @@ class DataOperations:
     )
 
 
-class UpgradeOperations:
+class UpgradeEndpoints:
     """Rollouts and downgrades."""
 
     upgrade = Get(
@@ -320,12 +320,12 @@ class UpgradeOperations:
 
 
 class Contract(
-    NodeOperations,
-    PageOperations,
-    ClusterOperations,
-    MemberOperations,
-    DataOperations,
-    UpgradeOperations,
+    NodeEndpoints,
+    PageEndpoints,
+    ClusterEndpoints,
+    MemberEndpoints,
+    DataEndpoints,
+    UpgradeEndpoints,
 ):
     """The endpoints, as attributes."""
 

@@ -29,7 +29,7 @@ from peerupgrade.errors import (
     VersionError,
 )
 from peerupgrade.settings import is_loopback
-from peerupgrade.wire.guards import SourceLimits
+from peerupgrade.wire.packet_guards import SourceLimits
 
 _log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ WIDTH = 900
 _LEFT, _RIGHT, _BOTTOM, _CURVES_HEIGHT = 60, 30, 50, 270
 _LINE, _TITLE_TOP, _TITLE_CHAR_WIDTH, _LEGEND_WIDTH, _MARGIN = 24, 28, 10, 200, 12
 _AXIS_MARK_WIDTH, _AXIS_MARKS_MAX = 60, 6
-_AXIS_STEPS = (1, 2, 5)
+_AXIS_INTERVALS = (1, 2, 5)
 _STYLE = """
 text { font: 14px sans-serif; fill: #222 }
 path { fill: none; stroke: #888 }
@@ -128,20 +128,20 @@ def _axes(area: _Area, nodes: int) -> Iterator[str]:
         + draw_text(_LEFT - 8, area.bottom + 5, "0", anchor="end")
     )
     marks = min(_AXIS_MARKS_MAX, (area.right - _LEFT) // _AXIS_MARK_WIDTH)
-    step_ms = round_step(area.end_ms / marks)
-    for number in range(int(area.end_ms / step_ms) + 1):
-        at_ms = number * step_ms
+    interval_ms = round_interval(area.end_ms / marks)
+    for number in range(int(area.end_ms / interval_ms) + 1):
+        at_ms = number * interval_ms
         yield draw_text(area.x(at_ms), area.bottom + 22, f"{at_ms:g}", anchor="middle")
     yield draw_text(area.right, area.bottom + 42, "milliseconds", anchor="end")
 
 
-def round_step(at_least: float) -> float:
+def round_interval(at_least: float) -> float:
     """Return a round distance between the marks of an axis."""
     power = 0.1
     while True:
-        for step in _AXIS_STEPS:
-            if step * power >= at_least:
-                return step * power
+        for interval in _AXIS_INTERVALS:
+            if interval * power >= at_least:
+                return interval * power
         power *= 10
 
 

@@ -12,16 +12,16 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from peerupgrade import ports
+from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.strategy import options_of
-from peerupgrade.api.view import ClusterReport
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.explain.rollout_timeline import RolloutTimeline
-from peerupgrade.core.explain.status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView, Sighting
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.model.member import Member
@@ -151,7 +151,7 @@ def cluster_response(
         collections=tuple(
             map(_collection_progress, progress.conversion_progress(snapshot, snapshot.now_ms))
         ),
-        steps=tuple(map(_step_progress, progress.step_progress(snapshot, snapshot.now_ms))),
+        steps=tuple(map(_hook_progress, progress.hook_progress(snapshot, snapshot.now_ms))),
         blocker_count=len(report.blockers),
     )
 
@@ -377,7 +377,7 @@ def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachabili
     )
 
 
-# --- shared data and the application's own steps --------------------------------------------------
+# --- shared data and the application's hooks ------------------------------------------------------
 
 
 def _collection_progress(one: progress.CollectionProgress) -> conversion.CollectionProgress:
@@ -396,8 +396,8 @@ def _collection_progress(one: progress.CollectionProgress) -> conversion.Collect
     )
 
 
-def _step_progress(one: progress.StepProgress) -> conversion.StepProgress:
-    """Convert the progress of one step."""
+def _hook_progress(one: progress.HookProgress) -> conversion.StepProgress:
+    """Convert the progress of one hook."""
     return conversion.StepProgress.of(
         one.state,
         units=one.state.total,

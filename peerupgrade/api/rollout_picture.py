@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import ceil
 
-from peerupgrade.api.raise_picture import draw_text, round_step
+from peerupgrade.api.raise_picture import draw_text, round_interval
 from peerupgrade.api.structs.upgrade import Timeline, TimelinePart
 
 _MARGIN, _RIGHT, _BOTTOM, _LEGEND_TOP, _LINE = 12, 40, 34, 70, 22
@@ -62,7 +62,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
     def axis() -> Iterator[str]:
         unit_s, unit = next((one for one in _UNITS if lasted_s >= 3 * one[0]), _UNITS[-1])
         marks = max(3, (width - left) // _AXIS_MARK_WIDTH)
-        step = max(1, ceil(round_step(lasted_s / unit_s / marks)))
+        step = max(1, ceil(round_interval(lasted_s / unit_s / marks)))
         for number in range(0, int(lasted_s / unit_s) + 1, step):
             x = left + number * unit_s * scale
             yield f'<path class="grid" d="M{x:.1f},{top} V{bottom:.1f}"/>'

@@ -20,12 +20,12 @@ from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
+from peerupgrade.api.node_view import ClusterReport, NodeEvent, NodeView
 from peerupgrade.api.plain_page import plain_page
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
-from peerupgrade.api.view import ClusterReport, NodeEvent, NodeView
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
 from peerupgrade.core.messages.replies import Done, Reply, Resolved

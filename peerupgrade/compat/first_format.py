@@ -62,7 +62,7 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
     known = {
         node_id: member_from_fields(_member(json.loads(text))) for node_id, text in members.items()
     }
-    new = _with_announced_steps(record_from_fields(_record(record)), known.values())
+    new = _with_announced_hooks(record_from_fields(_record(record)), known.values())
     return (
         record_to_fields(new) | own,
         {node_id: json.dumps(member_to_fields(member)) for node_id, member in known.items()},
@@ -70,7 +70,7 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
     )
 
 
-def _with_announced_steps(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
+def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
     """Add what the record has said since the second format: the steps of a raise in progress."""
     if record.data is None or record.floor is None:
         return record

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import NODEFAULT
 
 from peerupgrade.compat.names import warn
-from peerupgrade.core.explain.status import NodeStatus
+from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.inputs import DetailsChanged
 from peerupgrade.core.messages.requests import ReleaseHold, Resolve, SetHold

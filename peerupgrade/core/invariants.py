@@ -13,11 +13,11 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from peerupgrade.core.model.hooks import HookState, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import HealthState, Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.model.steps import Job, StepState
 from peerupgrade.core.model.versions import Version
 
 ActingOrder: TypeAlias = tuple[int, str]  # see `ClusterRecord.acting_order`
@@ -350,10 +350,10 @@ def completed_once(completed: Collection[str], completion: str) -> str | None:
     return f"S16: {completion} was reported complete twice" if completion in completed else None
 
 
-def step_progresses(
-    known: StepState | None, saved: StepState, epoch: int, newest_epoch: int
+def hook_progresses(
+    known: HookState | None, saved: HookState, epoch: int, newest_epoch: int
 ) -> str | None:
-    """S17: only the newest master saves a step; its progress never falls, and it succeeds once."""
+    """S17: only the newest master saves a hook; its progress never falls, and it succeeds once."""
     if epoch != newest_epoch:
         return f"S17: {saved.name} was saved in epoch {epoch}, the newest is {newest_epoch}"
     if known is not None and known.finished:
@@ -363,17 +363,17 @@ def step_progresses(
     return None
 
 
-def steps_have_run(
-    job: Job, announced: Collection[Version], steps: Iterable[StepState]
+def hooks_have_run(
+    job: Job, announced: Collection[Version], hooks: Iterable[HookState]
 ) -> str | None:
-    """S17: the upgrade steps that a version requires have succeeded.
+    """S17: the hooks that a version requires have succeeded.
 
-    `announced`: the versions for which any member had steps of that phase since the floor rose.
+    `announced`: the versions for which any member had hooks of that phase since the floor rose.
     """
-    done = {step.version for step in steps if step.phase == job.phase and step.finished}
+    done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
         if job.covers(job.phase, version):
-            return f"S17: the steps ({job.phase}) for {version} have not succeeded"
+            return f"S17: the hooks ({job.phase}) for {version} have not succeeded"
     return None
 
 

@@ -21,9 +21,9 @@ from peerupgrade.core.data.converter import Converter
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.gossip.machine import Gossip, GossipConfig, newer_record_in
 from peerupgrade.core.gossip.view import failed, unreachable
+from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
-from peerupgrade.core.mastership.upgrade_steps import UpgradeSteps
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
 from peerupgrade.core.membership.persistence import Persistence
@@ -46,10 +46,12 @@ from peerupgrade.core.messages.inputs import (
     ContractedEarly,
     DetailsChanged,
     Drained,
+    HooksDone,
+    HooksFailed,
     Input,
     InstalledChanged,
     LockReplied,
-    MemberNewsReceived,
+    MemberMessagesReceived,
     PacketReceived,
     Persisted,
     PersistFailed,
@@ -59,8 +61,6 @@ from peerupgrade.core.messages.inputs import (
     Resign,
     SetAway,
     Start,
-    StepsDone,
-    StepsFailed,
     StillRunning,
     Stop,
     StoreReplied,
@@ -127,7 +127,7 @@ class NodeCore:
         )
         self.mastership.epoch_known = self.initial_state.epoch
         quarantine_s = self.config.quarantine_ms / 1000
-        self.master = Master(self.timers, quarantine_s, UpgradeSteps(self.config.steps))
+        self.master = Master(self.timers, quarantine_s, DueHooks(self.config.steps))
         self.master.full_pace = self.pace.full
         self.prober = Prober(self.probing, self.membership, self.timers, self.supervision)
         self.preparation = NodePreparation(self.membership)
@@ -216,7 +216,7 @@ class NodeCore:
             self.master.receive_verification(now, view.verification)
         if self._is_fenced:
             effects += self.mastership.resign(now, self.lock.ttl_s / 3)
-        must_hand_over = self.master.steps.needs_other_master or self.master.must_hand_over
+        must_hand_over = self.master.hooks.needs_other_master or self.master.must_hand_over
         if must_hand_over and self.master.epoch == self.mastership.epoch != 0:
             effects += self.mastership.hand_over(now)
         if self.mastership.holding and self.master.epoch != self.mastership.epoch:
@@ -244,8 +244,8 @@ class NodeCore:
                 return self._timer_fired(now, event)
             case BroadcastReceived():
                 return self._receive_broadcast(now, event)
-            case MemberNewsReceived(news):
-                return self.master.receive_news(now, news) if self.master.epoch else []
+            case MemberMessagesReceived(messages):
+                return self.master.receive_members(now, messages) if self.master.epoch else []
             case PacketReceived(packet):
                 return self._receive_packet(now, packet) if self.gossip is not None else []
             case Persisted(memory):
@@ -267,8 +267,8 @@ class NodeCore:
         event: Drained
         | StillRunning
         | ContractedEarly
-        | StepsDone
-        | StepsFailed
+        | HooksDone
+        | HooksFailed
         | RecordsConverted
         | TurnStepEnded
         | TurnStepWaits
@@ -283,10 +283,10 @@ class NodeCore:
                 return self.membership.still_running(now, attempt, operation)
             case ContractedEarly(revision):
                 return self.membership.contracted_early(now, revision)
-            case StepsDone(job, epoch):
-                return self.master.steps_done(now, job, epoch)
-            case StepsFailed(job, epoch, error):
-                return self.master.steps_failed(now, job, epoch, error)
+            case HooksDone(job, epoch):
+                return self.master.hooks_done(now, job, epoch)
+            case HooksFailed(job, epoch, error):
+                return self.master.hooks_failed(now, job, epoch, error)
             case RecordsConverted(call, done, took_s, latency):
                 return self.converter.converted(now, call, done, took_s, latency)
             case TurnStepEnded(order, outcome, note):
@@ -392,7 +392,7 @@ class NodeCore:
                     effects += self.master.receive_record(now, record)
                 return effects
             case MemberChanged() | FloorAcknowledged():
-                return self._dispatch(now, MemberNewsReceived((event.broadcast,)))
+                return self._dispatch(now, MemberMessagesReceived((event.broadcast,)))
             case MasterHeartbeat():
                 return self._receive_heartbeat(now, event.broadcast)
             case LockReleased():

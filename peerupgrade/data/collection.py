@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from peerupgrade.core.data.servers import is_elsewhere
+from peerupgrade.core.data.partition_requests import is_elsewhere
 from peerupgrade.core.messages.replies import (
     Failed,
     Fetched,

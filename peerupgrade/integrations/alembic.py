@@ -57,7 +57,7 @@ from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, RefusedError
 from peerupgrade.integrations.alembic_commands import CONTRACT, DUE, EXPAND, label, phases, recorded
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.program.steps import StepContext
+from peerupgrade.runtime.program.hook_callbacks import StepContext
 
 # Gets a connection, the last key of the previous batch (None at first) and the number of rows;
 # returns the last key of this batch, or None if nothing was left.

@@ -24,7 +24,7 @@ from uuid import uuid4
 
 from peerupgrade.errors import DataError, StaleVersionError, UnavailableError
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.program.steps import StepContext
+from peerupgrade.runtime.program.hook_callbacks import StepContext
 
 VERSION = "peerupgrade-version"  # header with the version that a job was made under
 KEY = "peerupgrade-key"  # header with the key of its record

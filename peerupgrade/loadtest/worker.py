@@ -83,11 +83,11 @@ class NotedStore:
                 if isinstance(reply, Admitted):
                     notes.mark(installed, "admitted")
                     notes.admitted_s = time.monotonic()
-            case Commit(record=record, kind=step):
-                notes.mark(record.floor, f"asks for {step}")
+            case Commit(record=record, kind=kind):
+                notes.mark(record.floor, f"asks for {kind}")
                 reply = await self._store.call(request)
                 if isinstance(reply, Done):
-                    notes.mark(record.floor, f"committed {step}")
+                    notes.mark(record.floor, f"committed {kind}")
             case Report(operating=operating):
                 reply = await self._store.call(request)
                 notes.mark(operating, "confirmed")

@@ -15,7 +15,7 @@ from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.adapters.redis.preflight import preflight, problems
 from peerupgrade.adapters.redis.url import host_port
 from peerupgrade.adapters.redis.visitor import open_client
-from peerupgrade.api.view import Finding
+from peerupgrade.api.node_view import Finding
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.messages.replies import Failed, SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot

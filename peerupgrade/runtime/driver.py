@@ -16,7 +16,7 @@ from random import SystemRandom
 from typing import Any
 
 from peerupgrade.core.explain.rollout_timeline import StepTimes
-from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, MemberNews
+from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, MemberMessage
 from peerupgrade.core.messages.effects import (
     CallLock,
     CallStore,
@@ -36,7 +36,7 @@ from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
     Input,
     LockReplied,
-    MemberNewsReceived,
+    MemberMessagesReceived,
     PacketReceived,
     Persisted,
     PersistFailed,
@@ -115,7 +115,7 @@ class Driver:
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers: dict[Timer, asyncio.TimerHandle] = {}
         self._members_subscription: asyncio.Task[None] | None = None
-        self._news: list[MemberNews] = []  # received in this iteration of the event loop
+        self._member_messages: list[MemberMessage] = []  # of this iteration of the event loop
         self._last_save: asyncio.Future[None] | None = None
         self._emitted: list[Emit] = []
         self._loop, self._thread = asyncio.get_running_loop(), threading.get_ident()
@@ -204,8 +204,8 @@ class Driver:
             case SendPacket(to, packet):
                 assert self._ports.transport is not None, "only a node with a transport gossips"
                 self._ports.transport.send(to, packet)
-            case SendToMaster(news):
-                self._ports.store.send_to_master(news)
+            case SendToMaster(message):
+                self._ports.store.send_to_master(message)
             case Operate() | Emit():
                 self._emitted.append(_event(effect))
             case Stopped():
@@ -291,24 +291,24 @@ class Driver:
             self._raises.receive(self._ports.clock.now_s(), message)
             if isinstance(message, MemberChanged) and message.member is not None:
                 self._steps.member_changed(self._ports.clock.now_s(), message.member)
-            if isinstance(message, MemberNews):
+            if isinstance(message, MemberMessage):
                 self._collect(message)
                 return
-            self._feed_news()
+            self._feed_member_messages()
             self.feed(BroadcastReceived(message, on_members_channel=members))
 
         return self.spawn(self._ports.bus.listen(receive, members=members))
 
-    def _collect(self, news: MemberNews) -> None:
+    def _collect(self, message: MemberMessage) -> None:
         """Feed messages together: in a raise, the master receives several from each member."""
-        if not self._news:
-            asyncio.get_running_loop().call_soon(self._feed_news)
-        self._news.append(news)
+        if not self._member_messages:
+            asyncio.get_running_loop().call_soon(self._feed_member_messages)
+        self._member_messages.append(message)
 
-    def _feed_news(self) -> None:
-        news, self._news = self._news, []
-        if news:
-            self.feed(MemberNewsReceived(tuple(news)))
+    def _feed_member_messages(self) -> None:
+        messages, self._member_messages = self._member_messages, []
+        if messages:
+            self.feed(MemberMessagesReceived(tuple(messages)))
 
 
 def _event(effect: Operate | Emit) -> Emit:

@@ -24,8 +24,8 @@ from peerupgrade import __version__
 from peerupgrade.adapters.addresses import resolve
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.data.pace import Pace
+from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
-from peerupgrade.core.explain.status import NodeStatus
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Probing, Supervision
@@ -34,9 +34,9 @@ from peerupgrade.core.messages.inputs import DetailsChanged, Resign, SetAway, St
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Origin, Request
 from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
-from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.data.collection import Access, Collection
@@ -46,20 +46,20 @@ from peerupgrade.ports import Transport
 from peerupgrade.runtime.conditions import NodeConditions
 from peerupgrade.runtime.connections import Connect, open_ports, place_of
 from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.events import Events
+from peerupgrade.runtime.event_log import Events
 from peerupgrade.runtime.notifier import Notifier
 from peerupgrade.runtime.operations import Operations
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthCheck
-from peerupgrade.runtime.program.steps import Register
+from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.switches import OnActing
-from peerupgrade.runtime.program.turns import IsStepDone, RunStep
+from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
 from peerupgrade.runtime.receivers import Notifying, OnNotification
 from peerupgrade.runtime.serving import Listening, serve
-from peerupgrade.runtime.versions import VersionReader
+from peerupgrade.runtime.version_reader import VersionReader
 from peerupgrade.runtime.waiters import Waiters, finishes_within
 from peerupgrade.secrecy import keep_secret
 from peerupgrade.settings import Settings, check_name
@@ -94,7 +94,7 @@ class Node(OldNode):
     """A node of the cluster.
 
     Use it as an asynchronous context manager, or call `start` and `stop`. Register formats,
-    callbacks and steps before it starts. It can be started again after it was stopped, also in
+    callbacks and hooks before it starts. It can be started again after it was stopped, also in
     another event loop.
 
     Args:
@@ -206,7 +206,7 @@ class Node(OldNode):
         config = replace(
             self._config,
             collections={name: one.versions for name, one in application.formats.items()},
-            steps=application.steps.versions,
+            steps=application.hooks.versions,
             installs=application.turns.installs,
             restarts=application.turns.restarts,
             prepares=application.turns.prepares,
@@ -539,22 +539,22 @@ class Node(OldNode):
         return callback
 
     def before(self, version: str, *, name: str = "") -> Register:
-        """Decorator: run `step(context)` once before the acting version rises to `version`.
+        """Decorator: run `hook(context)` once before the acting version rises to `version`.
 
-        The master runs the step, and the acting version is held back until it succeeds. If the
+        The master runs the hook, and the acting version is held back until it succeeds. If the
         master fails, the next one continues from the last checkpoint: see `StepContext`.
 
         Args:
-            version: release that needs the step. The step also runs if a raise skips this version.
+            version: release that needs the hook. The hook also runs if a raise skips this version.
             name: name under which progress is stored. Default: the name of the function.
 
         Raises:
-            ConfigError: the name cannot be used, or another step of the version has it.
+            ConfigError: the name cannot be used, or another hook of the version has it.
         """
-        return self._application.steps.register(StepPhase.BEFORE, version, name)
+        return self._application.hooks.register(HookPhase.BEFORE, version, name)
 
     def migration(self, version: str, *, name: str = "", last: bool = False) -> Register:
-        """Decorator: run `step(context)` once after every member has settled at `version`.
+        """Decorator: run `hook(context)` once after every member has settled at `version`.
 
         Use it for shared data that is not in a collection. It pauses together with the conversion
         of collections, and the data version rises after it. Otherwise it works like `before`.
@@ -564,7 +564,7 @@ class Node(OldNode):
             name: as for `before`.
             last: run it after all other migrations of the version, because it removes old data.
         """
-        return self._application.steps.register(StepPhase.MIGRATION, version, name, last=last)
+        return self._application.hooks.register(HookPhase.MIGRATION, version, name, last=last)
 
     @old_arguments(look="is_done")
     def on_turn(

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.redis.connect import RedisLink
-from peerupgrade.api.view import ClusterReport, Finding, NodeEvent, OutputLine
+from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.gossip_evidence import with_gossip_evidence, with_unreachable_members
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
+from peerupgrade.core.explain.node_status import NodeStatus, local_blockers, node_status
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
-from peerupgrade.core.explain.status import NodeStatus, local_blockers, node_status
 from peerupgrade.core.explain.why import (
     find_blockers,
     merge_blockers,
@@ -50,9 +50,8 @@ from peerupgrade.errors import ConfigError, PeerUpgradeError, RefusedError, Unav
 from peerupgrade.measurements import Measurements
 from peerupgrade.ports import Traffic
 from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.events import Events
+from peerupgrade.runtime.event_log import Events
 from peerupgrade.runtime.failing_commands import read_failing_commands
-from peerupgrade.runtime.following import Following
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.raise_log import read_raises
 from peerupgrade.runtime.receivers import (
@@ -61,7 +60,8 @@ from peerupgrade.runtime.receivers import (
     read_refusals,
     why_not_told,
 )
-from peerupgrade.runtime.versions import VersionReader
+from peerupgrade.runtime.store_copy import StoreCopy
+from peerupgrade.runtime.version_reader import VersionReader
 from peerupgrade.runtime.waiters import Waiters, finishes_within
 from peerupgrade.secrecy import masked
 
@@ -154,7 +154,7 @@ class Operations:
 
     async def follow(self) -> AsyncGenerator[ClusterReport]:
         """Yield a report once a second; the store is not asked while nothing changes."""
-        copy, clock = Following(self._last_snapshot), self.ports.clock
+        copy, clock = StoreCopy(self._last_snapshot), self.ports.clock
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         listening = asyncio.create_task(self.ports.bus.listen(copy.receive, members=True))
         try:

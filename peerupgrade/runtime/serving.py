@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.declare import Scope
 from peerupgrade.api.discovery import is_published, publish, withdraw
+from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.tokens import Token, read_tokens
-from peerupgrade.api.view import NodeView
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import Settings, is_loopback, is_wildcard, split_address
 

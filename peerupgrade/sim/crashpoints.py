@@ -29,7 +29,7 @@ _LOCAL = {
     effects.Persist: "persist",
     effects.Switch: "switch",
     effects.Drain: "drain",
-    effects.RunSteps: "preparation",
+    effects.RunHooks: "preparation",
     effects.ConvertRecords: "codec",
     effects.RunTurnStep: "turn",
 }

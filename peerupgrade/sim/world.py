@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
-from peerupgrade.core.data.servers import Question, execute_dialogue
+from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import effects, inputs
@@ -134,8 +134,8 @@ class World(Kernel):
             case (
                 effects.Switch()
                 | effects.Drain()
-                | effects.RunSteps()
-                | effects.StopSteps()
+                | effects.RunHooks()
+                | effects.StopHooks()
                 | effects.ConvertRecords()
             ):
                 self._in_application(machine, effect)
@@ -148,8 +148,8 @@ class World(Kernel):
                 self._on_machine(machine, effect)
             case effects.SendPacket():
                 self.network.send_packet(machine, effect)
-            case effects.SendToMaster(news):
-                self.network.send_to_master(machine, news)
+            case effects.SendToMaster(message):
+                self.network.send_to_master(machine, message)
             case effects.Operate() | effects.Emit():
                 self._report(machine, effect)
 
@@ -167,8 +167,8 @@ class World(Kernel):
         machine: Machine,
         effect: effects.Switch
         | effects.Drain
-        | effects.RunSteps
-        | effects.StopSteps
+        | effects.RunHooks
+        | effects.StopHooks
         | effects.ConvertRecords,
     ) -> None:
         match effect:
@@ -176,9 +176,9 @@ class World(Kernel):
                 self._switch(machine, effect)
             case effects.Drain():
                 self.application.drain(machine, effect)
-            case effects.RunSteps():
+            case effects.RunHooks():
                 self.hooks.begin(machine, effect)
-            case effects.StopSteps():
+            case effects.StopHooks():
                 pass  # the worst that an application can do is to continue
             case effects.ConvertRecords():
                 self.application.convert(machine, effect)

@@ -15,11 +15,11 @@ from itertools import islice
 from typing import Protocol, TypeAlias
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.core.data.servers import Question, execute_dialogue
+from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
     FloorAcknowledged,
-    MemberNews,
+    MemberMessage,
     Subscribed,
 )
 from peerupgrade.core.messages.effects import PersistedState
@@ -128,7 +128,7 @@ class MemoryCluster:
             return
         for message in messages:
             for receive, members in self._subscribers:
-                if isinstance(message, MemberNews) is members:
+                if isinstance(message, MemberMessage) is members:
                     self._deliver(receive, message)
 
     def _deliver(self, receive: Receive, message: Broadcast) -> None:
@@ -240,9 +240,9 @@ class MemoryStore:
         """Execute a request."""
         return self._cluster.execute(request)
 
-    def send_to_master(self, news: FloorAcknowledged) -> None:
+    def send_to_master(self, message: FloorAcknowledged) -> None:
         """Send a message on the members' channel."""
-        self._cluster.publish([news])
+        self._cluster.publish([message])
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the history, newest first; each has an `id`.

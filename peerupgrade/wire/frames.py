@@ -29,8 +29,8 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.packets import Ack, Packet, Ping, PingRequest, Table, Update
 from peerupgrade.errors import FrameError, FrameFault
-from peerupgrade.wire.guards import ReplayGuard
 from peerupgrade.wire.keyring import ID_BYTES, NONCE_BYTES, TAG_BYTES, Keyring
+from peerupgrade.wire.packet_guards import ReplayGuard
 from peerupgrade.wire.packets import heartbeat_bytes, packet_from_bytes, packet_to_bytes
 
 VERSION = 1

@@ -88,7 +88,7 @@ class _Receiver:
         self._applied: deque[tuple[RecordChange, RecordChanged]] = deque(maxlen=16)
 
     def __call__(self, change: RecordChange, known: ClusterRecord | None) -> Broadcast:
-        """Return the news of a change for a node that knows a record."""
+        """Return the message of a change for a node that knows a record."""
         if known is None:
             return StoreUnverified()
         mark = sha1(mark_of(known).encode(), usedforsecurity=False).hexdigest()
@@ -96,14 +96,14 @@ class _Receiver:
             return RecordChanged(known)
         if mark != change.before:
             return StoreUnverified()
-        news = next((news for one, news in self._applied if one is change), None)
-        if news is None:
+        message = next((message for one, message in self._applied if one is change), None)
+        if message is None:
             try:
-                news = RecordChanged(_applied(change, known))
+                message = RecordChanged(_applied(change, known))
             except (DataError, msgspec.MsgspecError):
                 return StoreUnverified()
-            self._applied.append((change, news))
-        return news
+            self._applied.append((change, message))
+        return message
 
 
 with_known = _Receiver()

@@ -3,7 +3,7 @@
 import pytest
 
 from peerupgrade.agent.acting_command import ActingCommand
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 pytestmark = pytest.mark.asyncio
 

@@ -7,7 +7,7 @@ import pytest_asyncio
 
 from peerupgrade.agent.steps import kubernetes, load_steps
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.support.kubernetes_api import KubernetesApi
 from tests.support.waiting import until
 

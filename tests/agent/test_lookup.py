@@ -10,7 +10,7 @@ import pytest
 from peerupgrade.agent.lookup import brought_by, find_lack, missing_programs, with_lookup
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 CONTEXT = TurnContext("prepare", "2.0", "1.0", 1)
 MARK = b"\xef\xbb\xbf"

@@ -12,7 +12,7 @@ from peerupgrade.agent.programs import STEP_PROGRAMS
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.step_commands import step_commands
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 pytestmark = pytest.mark.asyncio
 

@@ -21,7 +21,7 @@ from peerupgrade.agent.steps import load_steps, version_reader, with_commands
 from peerupgrade.agent.steps.pip import Pip
 from peerupgrade.agent.steps.systemd import Systemd
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 
 def context(step, version="2.0", before="1.0"):

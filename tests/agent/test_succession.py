@@ -15,7 +15,7 @@ from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.supervisor import Supervisor
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.agent.test_supervisor import Away
 from tests.support.activation import RUN_ACTIVATED
 from tests.support.waiting import eventually, until

@@ -15,7 +15,7 @@ from peerupgrade.agent.supervisor import Supervisor
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio

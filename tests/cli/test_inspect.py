@@ -13,8 +13,8 @@ import pytest
 from fake_node import HOLD, MEMBERS, OLDER, RECORD, V2, FakeNode, event, serving
 
 from peerupgrade.api.discovery import publish
+from peerupgrade.api.node_view import Finding
 from peerupgrade.api.structs.status import Event
-from peerupgrade.api.view import Finding
 from peerupgrade.cli.change import logs
 from peerupgrade.cli.inspect import watch
 from peerupgrade.cli.options.target import _POLL_S

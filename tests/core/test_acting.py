@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 
 from peerupgrade.core.explain.why import without_false_alarms
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
-from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
 from peerupgrade.core.raising.decision_filter import awaited_member, may_allow_decision
@@ -140,7 +140,7 @@ def test_before_steps_run_between_the_floor_and_the_raise():
     raising = record(floor=V("2.0"), floor_revision=10, upgrade=UPGRADE)
     view = snapshot(raising, member("a", "2.0"))
     assert decide(view, steps=True) is None
-    done = decide(view, steps=True, steps_done=Job(StepPhase.BEFORE, V("1.0"), V("2.0")))
+    done = decide(view, steps=True, hooks_done=Job(HookPhase.BEFORE, V("1.0"), V("2.0")))
     assert done.kind is DecisionKind.PREPARED
     committed = snapshot(done.record, member("a", "2.0"))
     assert decide(committed).kind is DecisionKind.RAISED

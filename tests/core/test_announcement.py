@@ -13,7 +13,7 @@ from peerupgrade.core.messages.inputs import BroadcastReceived
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import UpgradeInProgress
-from peerupgrade.runtime.following import Following
+from peerupgrade.runtime.store_copy import StoreCopy
 from tests.core.builders import V, member, record, snapshot
 from tests.core.members import formed, operating
 from tests.core.test_master import began, requested
@@ -92,9 +92,9 @@ def waiting_master():
 def test_the_master_raises_the_version_when_all_have_acknowledged():
     master = waiting_master()
     news = [FloorAcknowledged(name, 1, *FLOOR) for name in "abc"]
-    assert requested(master.receive_news(1.0, news[:1])) == []
-    assert requested(master.receive_news(1.0, news[1:2])) == []
-    (commit,) = requested(master.receive_news(1.0, news[2:]))
+    assert requested(master.receive_members(1.0, news[:1])) == []
+    assert requested(master.receive_members(1.0, news[1:2])) == []
+    (commit,) = requested(master.receive_members(1.0, news[2:]))
     assert commit.kind == "raised"
 
 
@@ -111,15 +111,15 @@ def test_the_master_raises_the_version_when_all_have_acknowledged():
 def test_an_acknowledgement_counts_for_one_start_and_one_floor(late):
     master = waiting_master()
     news = [FloorAcknowledged(name, 1, *FLOOR) for name in "ab"]
-    assert requested(master.receive_news(1.0, [*news, late])) == []
+    assert requested(master.receive_members(1.0, [*news, late])) == []
 
 
 def test_what_the_master_was_told_survives_that_it_reads_the_store():
     master = waiting_master()
     view = master.snapshot
-    master.receive_news(1.0, [FloorAcknowledged(name, 1, *FLOOR) for name in "ab"])
+    master.receive_members(1.0, [FloorAcknowledged(name, 1, *FLOOR) for name in "ab"])
     master.read_again(1.0)
-    master.receive_news(1.0, [FloorAcknowledged("c", 1, *FLOOR)])
+    master.receive_members(1.0, [FloorAcknowledged("c", 1, *FLOOR)])
     (commit,) = requested(master.replied(1.0, master._calls, SnapshotRead(view)))
     assert commit.kind == "raised"
 
@@ -128,19 +128,19 @@ def test_changes_that_arrive_with_acknowledgements_are_applied_first():
     master = waiting_master()
     news = [FloorAcknowledged(name, 1, *FLOOR) for name in "abc"]
     changed = member("a", "2.0", acknowledged_revision=5, address="http://a")
-    (commit,) = requested(master.receive_news(1.0, [*news, MemberChanged("a", changed, 8)]))
+    (commit,) = requested(master.receive_members(1.0, [*news, MemberChanged("a", changed, 8)]))
     assert (commit.kind, commit.members_revision) == ("raised", 8)
 
 
 def test_the_master_forgets_what_was_acknowledged_of_earlier_raises():
     master = waiting_master()
     old = FloorAcknowledged("a", 1, FLOOR[0], FLOOR[1] - 1)
-    master.receive_news(1.0, [old, *(FloorAcknowledged(name, 1, *FLOOR) for name in "abc")])
+    master.receive_members(1.0, [old, *(FloorAcknowledged(name, 1, *FLOOR) for name in "abc")])
     assert old not in master.acknowledged
 
 
 def test_who_watches_the_cluster_sees_it_too():
-    following = Following()
+    following = StoreCopy()
     following.read(0.0, snapshot(RAISING, member("a", "2.0", acknowledged_revision=5)))
     following.receive(FloorAcknowledged("a", 1, *FLOOR))
     assert following.snapshot.members["a"].acknowledged_revision == RAISING.floor_revision

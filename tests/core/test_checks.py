@@ -19,7 +19,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.judgement import Judgement
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.support.values import replace
 
@@ -173,13 +173,13 @@ def test_the_next_node_is_taken_down_after_a_success_only():
 def test_a_rollout_does_not_end_before_its_last_node_was_judged():
     waits = upgraded(Health(UNKNOWN, "errors has 2 of 3 samples", required=True))
     last = replace(waits, members={"a": waits.members["a"]})
-    assert rollout_step(last, NOW_MS, ()) is None
+    assert rollout_decision(last, NOW_MS, ()) is None
     good = replace(last, members={"a": replace(last.members["a"], health=Health(HEALTHY))})
-    assert rollout_step(good, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
+    assert rollout_decision(good, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
 
 
 def test_a_number_out_of_bounds_pauses_the_rollout_with_the_evidence():
     bad = upgraded(Health(UNHEALTHY, "errors is 0.5, more than 0.1", required=True))
-    decision = rollout_step(bad, NOW_MS, ())
+    decision = rollout_decision(bad, NOW_MS, ())
     assert decision.kind is DecisionKind.ROLLOUT_PAUSED
     assert decision.inputs.endswith("is unhealthy: errors is 0.5, more than 0.1")

@@ -34,7 +34,7 @@ PASSING = (
     effects.CallLock,
     effects.SetTimer,
     effects.WatchMembers,
-    effects.StopSteps,
+    effects.StopHooks,
     effects.StopTurnStep,
     effects.Operate,
     effects.RunProbes,

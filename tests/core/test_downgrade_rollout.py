@@ -12,7 +12,7 @@ from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.raising.downgrade import lower_acting
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, apply_command
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.support.values import replace
@@ -99,15 +99,15 @@ def test_no_node_is_taken_down_before_all_have_confirmed():
 
 
 def test_it_ends_by_itself_if_the_acting_version_has_risen_again():
-    step = rollout_step(view("2.0", rollout=TO_1), 1_000_000, ())
+    step = rollout_decision(view("2.0", rollout=TO_1), 1_000_000, ())
     assert step.record.rollout is None
 
 
 def test_an_early_end_does_not_let_the_acting_version_rise():
-    ended = rollout_step(view("1.0", rollout=replace(TO_1, aborted=True)), 1_000_000, ())
+    ended = rollout_decision(view("1.0", rollout=replace(TO_1, aborted=True)), 1_000_000, ())
     assert "before any node had 1.0" in ended.record.hold.reason
     half = view("1.0", member("a"), member("b", "2.0"), rollout=replace(TO_1, aborted=True))
-    assert rollout_step(half, 1_000_000, ()).record.hold is None
+    assert rollout_decision(half, 1_000_000, ()).record.hold is None
 
 
 def test_why_does_not_ask_for_the_newer_version():

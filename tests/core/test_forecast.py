@@ -26,7 +26,7 @@ from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.core.store.slots import return_slot, take_slot
 from peerupgrade.core.store.state import StoreState, Transaction
 from peerupgrade.core.store.state import snapshot as snapshot_of
@@ -64,7 +64,7 @@ class World:
     def run(self):
         while self.state.record.rollout is not None:
             view = snapshot_of(self.state, self.now_ms, "server")
-            step = rollout_step(view, self.now_ms, self.sure)
+            step = rollout_decision(view, self.now_ms, self.sure)
             if step is not None:
                 self._commit(step)
             elif should_hand_over(view, self.now_ms):

@@ -12,7 +12,7 @@ from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.progress import rollout_states
 from peerupgrade.core.rollout.slots import slot_request
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import member
 from tests.core.rollouts import HEALTHY, NOW_MS, UNKNOWN, at, health, rollout, turn, view
 from tests.support.values import replace
@@ -47,7 +47,7 @@ def conclusions(snapshot):
         [(str(version), names) for version, names in groups.by_installed(snapshot)],
         find_blockers(snapshot, NOW_MS),
         next_decision(snapshot, NOW_MS, MasterKnowledge()),
-        rollout_step(snapshot, NOW_MS, ()),
+        rollout_decision(snapshot, NOW_MS, ()),
         slot_request(snapshot, NOW_MS, ()),
     )
 

@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from peerupgrade.core.gossip.machine import GossipConfig
+from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.master import Master
-from peerupgrade.core.mastership.upgrade_steps import UpgradeSteps
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.broadcasts import MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import (
@@ -44,7 +44,7 @@ from tests.support.values import replace
 
 def began(view, steps=None, **settings):
     """A master that has just read the store."""
-    master = Master(Timers(), steps=UpgradeSteps(steps or {}), **settings)
+    master = Master(Timers(), steps=DueHooks(steps or {}), **settings)
     assert isinstance(master.begin(0.0, 4, "token", True)[0], WatchMembers)
     (read,) = master.members_subscribed(0.0)
     assert isinstance(read.request, ReadSnapshot)
@@ -91,15 +91,15 @@ def test_a_slot_records_that_its_member_was_away():
     view = snapshot(record(), member("a"), slots={"a": Slot("a", "bob", 1, 1)})
     master, _ = began(view)
     away = member("a", membership=MembershipState.AWAY)
-    master.receive_news(1.0, [MemberChanged("a", away, 8)])
+    master.receive_members(1.0, [MemberChanged("a", away, 8)])
     assert master.snapshot.slots["a"].was_away
 
 
 def test_a_missed_member_change_causes_a_read():
     master, _ = began(snapshot(record(), member("a", "1.0")))
     first, last = MemberChanged("b", member("b"), 8), MemberChanged("c", member("c"), 10)
-    assert requested(master.receive_news(1.0, [first])) == []
-    assert requested(master.receive_news(1.0, [last])) == [ReadSnapshot()]
+    assert requested(master.receive_members(1.0, [first])) == []
+    assert requested(master.receive_members(1.0, [last])) == [ReadSnapshot()]
 
 
 def test_changes_of_members_that_arrive_together_count_as_if_one_by_one():
@@ -117,7 +117,7 @@ def test_changes_that_arrive_before_the_reply_to_an_older_read_are_kept():
     view = snapshot(record(), member("a", "1.0"))
     master, _ = began(view)
     master.read_again(1.0)
-    master.receive_news(1.0, [MemberChanged("b", member("b"), view.members_revision + 1)])
+    master.receive_members(1.0, [MemberChanged("b", member("b"), view.members_revision + 1)])
     held = replace(view.record, revision=view.record.revision + 1, hold=Hold("ann", "", 0))
     master.receive_record(1.0, held)
     master.replied(1.0, master._calls, SnapshotRead(view))
@@ -141,7 +141,7 @@ def test_an_idle_master_waits_for_the_end_of_a_new_lease():
     view = snapshot(record(), member("a", "1.0"))
     master, _ = began(view)
     leased = member("b", lease_ms=5_000, lease_until_ms=view.now_ms + 5_000)
-    effects = master.receive_news(1.0, [MemberChanged("b", leased, 8)])
+    effects = master.receive_members(1.0, [MemberChanged("b", leased, 8)])
     (timer,) = (one for one in effects if isinstance(one, SetTimer))
     assert timer.timer is Timer.DECIDE
     (exclusion,) = requested(master.decide(timer.at_s))
@@ -190,7 +190,7 @@ def test_a_conflict_causes_an_immediate_read():
 def test_a_conflict_with_changes_that_have_arrived_needs_no_read():
     master, (asked,) = began(snapshot(record(), member("a", "2.0")))
     known = asked.request.members_revision
-    master.receive_news(1.0, [MemberChanged("b", member("b"), known + 1)])
+    master.receive_members(1.0, [MemberChanged("b", member("b"), known + 1)])
     conflict = Conflict(View(record(), "server"))
     (again,) = master.replied(1.0, asked.call, conflict)
     assert again.request.members_revision == known + 1

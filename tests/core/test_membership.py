@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.explain.status import local_blockers, node_status
+from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.broadcasts import RecordChanged, StoreUnverified, Subscribed

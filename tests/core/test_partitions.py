@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.data.servers import execute_dialogue
+from peerupgrade.core.data.partition_requests import execute_dialogue
 from peerupgrade.core.messages.replies import Done, Failed, Resolved, SnapshotRead, Stale, Written
 from peerupgrade.core.messages.requests import (
     Commit,

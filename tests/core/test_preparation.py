@@ -29,7 +29,7 @@ from peerupgrade.core.rollout.commands import (
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 from peerupgrade.core.rollout.progress import outcome, rollout_view
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.support.values import replace
@@ -72,12 +72,12 @@ def test_members_prepare_a_few_at_a_time_before_any_is_taken_down():
     members = [able(name) for name in "abc"]
     first = view(*members, rollout=rollout(nodes=2))
     assert next_member(first, NOW_MS) is None
-    assert ordered(rollout_step(first, NOW_MS, ())) == ["a", "b"]
+    assert ordered(rollout_decision(first, NOW_MS, ())) == ["a", "b"]
     half = view(able("a", result()), *members[1:], rollout=rollout(order("a"), order("b"), nodes=2))
     assert next_member(half, NOW_MS) is None
-    assert ordered(rollout_step(half, NOW_MS, ())) == ["b", "c"]
+    assert ordered(rollout_decision(half, NOW_MS, ())) == ["b", "c"]
     ready = [able(name, result()) for name in "abc"]
-    last = rollout_step(view(*ready, rollout=rollout(order("c"))), NOW_MS, ())
+    last = rollout_decision(view(*ready, rollout=rollout(order("c"))), NOW_MS, ())
     assert ordered(last) == []
     assert next_member(view(*ready), NOW_MS).id == "a"
 
@@ -106,7 +106,7 @@ def test_members_that_are_down_are_not_waited_for():
     two_down = rollout(order("b"))
     two_down = replace(two_down, strategy=replace(two_down.strategy, budget=2))
     shown = view(able("a", result()), down, rollout=two_down)
-    assert ordered(rollout_step(shown, NOW_MS, ())) == []
+    assert ordered(rollout_decision(shown, NOW_MS, ())) == []
     assert next_member(shown, NOW_MS).id == "a"
     lost = view(able("a", result()), able("b"), rollout=two_down)
     assert next_member(lost, NOW_MS, unreachable={"b"}).id == "a"
@@ -114,7 +114,7 @@ def test_members_that_are_down_are_not_waited_for():
 
 def test_a_failed_preparation_pauses_the_rollout_and_takes_nobody_down():
     shown = view(able("a", FAILED), able("b", result()), rollout=rollout(order("a"), order("b")))
-    decision = rollout_step(shown, NOW_MS, ())
+    decision = rollout_decision(shown, NOW_MS, ())
     pause = decision.record.rollout.pause
     assert (pause.by, pause.reason) == ("a", "a: prepare failed: no such release")
     paused = replace(shown, record=decision.record)
@@ -129,14 +129,14 @@ def test_a_tolerated_failure_leaves_the_member_out():
     tolerant = rollout(order("a"))
     tolerant = replace(tolerant, strategy=replace(tolerant.strategy, failures=1))
     shown = view(able("a", FAILED), able("b", result()), rollout=tolerant)
-    left = rollout_step(shown, NOW_MS, ()).record
+    left = rollout_decision(shown, NOW_MS, ()).record
     assert (left.rollout.failed, left.rollout.skipped) == (("a",), ("a",))
     assert next_member(replace(shown, record=left), NOW_MS).id == "b"
 
 
 def test_no_member_begins_to_prepare_while_the_rollout_is_paused():
     paused = rollout(order("a"), pause=Hold("ann", "lunch", 1))
-    assert rollout_step(view(able("a"), able("b"), rollout=paused), NOW_MS, ()) is None
+    assert rollout_decision(view(able("a"), able("b"), rollout=paused), NOW_MS, ()) is None
 
 
 def test_what_is_being_prepared_is_shown():
@@ -176,7 +176,7 @@ def test_operators_retry_a_node_that_the_rollout_has_left_out():
     assert (part.state, part.turn_progress) == ("skipped", FAILED)
     again = command(shown, RetryNode("a", "ann"))
     assert (again.skipped, again.failed) == ((), ())
-    assert ordered(rollout_step(view(able("a", FAILED), rollout=again), NOW_MS, ())) == ["a"]
+    assert ordered(rollout_decision(view(able("a", FAILED), rollout=again), NOW_MS, ())) == ["a"]
     with pytest.raises(RefusedError, match="no step has failed on a"):
         command(view(able("a"), rollout=rollout(skipped=("a",))), RetryNode("a", "ann"))
 
@@ -185,7 +185,7 @@ def test_skipping_a_member_ends_its_preparation():
     stuck = rollout(order("a"), pause=Hold("a", "a: prepare failed", 1))
     shown = view(able("a", FAILED), able("b", result()), rollout=stuck)
     left = replace(shown, record=record(rollout=command(shown, SkipNode("a", "ann"))))
-    assert ordered(rollout_step(left, NOW_MS, ())) == []
+    assert ordered(rollout_decision(left, NOW_MS, ())) == []
     assert next_member(left, NOW_MS).id == "b"
 
 
@@ -202,10 +202,10 @@ def test_a_rollout_may_end_once_all_have_prepared():
     assert only.prepare_only
     only = replace(only, id="3.9", preparing=())
     half = view(able("a", result()), able("b"), rollout=only)
-    assert ordered(rollout_step(half, NOW_MS, ())) == ["b"]
+    assert ordered(rollout_decision(half, NOW_MS, ())) == ["b"]
     ready = view(able("a", result()), able("b", result()), rollout=only)
     assert next_member(ready, NOW_MS) is None
-    end = rollout_step(ready, NOW_MS, ()).record.rollout_end
+    end = rollout_decision(ready, NOW_MS, ()).record.rollout_end
     assert outcome(end) == "prepared"
     with pytest.raises(RefusedError, match=r"no node has to prepare 2\.0"):
         command(snapshot(record(), member("a")), StartRollout(V("2.0"), "ann", prepare_only=True))

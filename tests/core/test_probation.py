@@ -13,7 +13,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import raise_blockers
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 
@@ -103,9 +103,9 @@ def test_a_member_that_was_rolled_back_and_upgraded_by_hand_does_not_hold_it():
     returned = replace(TRYING, rolling_back=("a",), skipped=("a",))
     shown = raising(upgraded("a"), upgraded("b"), floor=V("1.0"), rollout=returned)
     assert shown.record.rollout_holds_raise
-    released = rollout_step(shown, NOW_MS, ())
+    released = rollout_decision(shown, NOW_MS, ())
     assert released.kind is DecisionKind.ROLLOUT_ADJUSTED
     assert not released.record.rollout_holds_raise
-    assert rollout_step(replace(shown, record=released.record), NOW_MS, ()) is None
+    assert rollout_decision(replace(shown, record=released.record), NOW_MS, ()) is None
     older = raising(member("a", "1.0"), upgraded("b"), floor=V("1.0"), rollout=returned)
-    assert rollout_step(older, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
+    assert rollout_decision(older, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED

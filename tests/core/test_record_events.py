@@ -1,6 +1,6 @@
 """Events that nodes report when the record changes."""
 
-from peerupgrade.core.membership.events import record_events
+from peerupgrade.core.membership.record_events import record_events
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from tests.core.builders import V, record

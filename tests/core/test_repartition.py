@@ -3,7 +3,7 @@
 import pytest
 
 from peerupgrade.core.data.moving import MoveWatch
-from peerupgrade.core.data.servers import latest_placing
+from peerupgrade.core.data.partition_requests import latest_placing
 from peerupgrade.core.messages.replies import (
     Conflict,
     Done,

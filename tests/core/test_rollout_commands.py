@@ -26,7 +26,7 @@ from peerupgrade.core.rollout.commands import (
     apply_command,
 )
 from peerupgrade.core.rollout.members import pending_members
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.core.store import StoreState, execute
 from peerupgrade.errors import ConfigError, RefusedError
 from tests.core.builders import V, member, next_member, record, snapshot
@@ -166,7 +166,7 @@ def test_a_rollback_can_follow_the_end_of_the_rollout_until_the_next_raise():
     assert (request.kind, request.rollout.version) == ("rollout rolled back", V("2.0"))
     begun = view(*over.members.values(), rollout=request.rollout, slots=["a"])
     assert next_member(begun, NOW_MS).id == "a"
-    given = rollout_step(begun, NOW_MS, {"a"}).record.rollout.turns
+    given = rollout_decision(begun, NOW_MS, {"a"}).record.rollout.turns
     assert [(one.node, one.version) for one in given] == [("a", V("1.0"))]
     with pytest.raises(RefusedError, match=r"remove 2\.0 from a: upgrade abort --rollback"):
         apply_command(over, AbortRollout("ann"))
@@ -191,7 +191,7 @@ def test_a_rollback_includes_a_member_whose_rollback_was_abandoned():
     assert names(pending_members(view(kept, rollout=skipped))) == []
     again = apply_command(view(kept, rollout=skipped), AbortRollout("ann", rollback=True)).rollout
     begun = view(kept, rollout=again, slots=["a"])
-    assert rollout_step(begun, NOW_MS, {"a"}).record.rollout.turns[0].version == V("1.0")
+    assert rollout_decision(begun, NOW_MS, {"a"}).record.rollout.turns[0].version == V("1.0")
 
 
 def test_a_release_that_sorts_before_its_candidate_is_explained():
@@ -215,7 +215,7 @@ def test_a_rollback_includes_every_member_whose_installation_has_begun(installed
         back = apply_command(over, command).rollout
         assert back.rollback
         rolling = view(begun, member("b"), rollout=back, slots=["a"])
-        (given,) = rollout_step(rolling, NOW_MS, {"a"}).record.rollout.turns
+        (given,) = rollout_decision(rolling, NOW_MS, {"a"}).record.rollout.turns
         assert (given.node, given.version, given.restores) == ("a", V("1.0"), True)
 
 
@@ -230,26 +230,26 @@ def test_a_rollback_is_over_once_all_serve_with_what_they_had():
         ({"turn_progress": ended_, "membership": MembershipState.AWAY}, True),
     ):
         shown = view(member("a", **changes), member("b"), rollout=back)
-        step = rollout_step(shown, NOW_MS, ())
+        step = rollout_decision(shown, NOW_MS, ())
         assert (step is None) == waits
         if waits:
             assert "nodes left: a" in reason(shown, RolloutCode.ROLLOUT).evidence
             assert any(one.subject == "a" for one in find_blockers(shown, NOW_MS))
             left = apply_command(shown, SkipNode("a", "ann")).rollout
             over = view(*shown.members.values(), rollout=left)
-            assert rollout_step(over, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
+            assert rollout_decision(over, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
 
 
 def test_a_node_that_is_left_out_does_not_keep_half_of_a_version():
     broken = member("a", turn_progress=at(state=TurnState.FAILED, partly_installed=True))
     shown = view(broken, member("b"), rollout=rollout(turn(), failures=1))
-    left = rollout_step(shown, NOW_MS, ()).record.rollout
+    left = rollout_decision(shown, NOW_MS, ()).record.rollout
     assert (left.failed, left.turns[0].abandoned, left.turns[0].restores) == (("a",), True, True)
     again = at(
         state=TurnState.FAILED, version=V("1.0"), restores=True, partly_installed=True, attempt=2
     )
     shown = view(member("a", turn_progress=again), member("b"), rollout=left)
-    left = rollout_step(shown, NOW_MS, ()).record.rollout
+    left = rollout_decision(shown, NOW_MS, ()).record.rollout
     assert (left.failed, left.pause, left.turns[0].restores) == (("a",), None, False)
 
 
@@ -258,7 +258,7 @@ def test_a_failed_installation_of_the_earlier_version_can_be_retried():
     given = turn(abandoned=True, restores=True)
     shown = view(member("a", turn_progress=failed), rollout=rollout(given, rollback=True))
     assert reason(shown, RolloutCode.STEP_FAILED).subject == "a"
-    assert rollout_step(shown, NOW_MS, ()).kind is DecisionKind.ROLLOUT_PAUSED
+    assert rollout_decision(shown, NOW_MS, ()).kind is DecisionKind.ROLLOUT_PAUSED
     (again,) = apply_command(shown, RetryNode("a", "ann")).rollout.turns
     assert again.attempt == 3
 
@@ -358,15 +358,15 @@ def test_a_canary_of_all_nodes_pauses_before_the_raise(canary):
     members = [brought("a"), brought("b", "3.11")]
     waits = view(*members, rollout=rollout(canary=canary))
     assert [one.code for one in raise_blockers(waits, NOW_MS)] == [RolloutCode.ROLLOUT_PAUSED]
-    step = rollout_step(waits, NOW_MS, ())
+    step = rollout_decision(waits, NOW_MS, ())
     assert (step.kind, step.record.rollout.pause.by) == (DecisionKind.ROLLOUT_PAUSED, "canary")
     paused = view(*members, rollout=step.record.rollout)
-    assert rollout_step(paused, NOW_MS, ()) is None
+    assert rollout_decision(paused, NOW_MS, ()) is None
     assert [one.code for one in raise_blockers(paused, NOW_MS)] == [RolloutCode.ROLLOUT_PAUSED]
     assert codes(paused) == [("rollout", ""), ("rollout_paused", "")]
     resumed = view(*members, rollout=apply_command(paused, ResumeRollout("ann")).rollout)
     assert raise_blockers(resumed, NOW_MS) == []
-    assert rollout_step(resumed, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
+    assert rollout_decision(resumed, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
 
 
 def test_a_rollback_names_no_version_to_install():
@@ -386,7 +386,7 @@ def test_a_new_rollout_can_undo_an_aborted_one():
     back = apply_command(over, StartRollout(V("1.0"), "ann")).rollout
     assert (back.rollback, back.version) == (1, V("2.0"))
     begun = view(*over.members.values(), rollout=back, slots=["a"])
-    assert rollout_step(begun, NOW_MS, {"a"}).record.rollout.turns[0].version == V("1.0")
+    assert rollout_decision(begun, NOW_MS, {"a"}).record.rollout.turns[0].version == V("1.0")
     assert refused(over, StartRollout(V("1.0"), "ann", skip=("a",))) == "nothing_to_do"
     plan = make_plan(over, PlanRequest(V("1.0"), current_blockers=find_blockers(over, NOW_MS)))
     assert (plan.ok, [one.member.id for one in plan.order]) == (True, ["a"])

@@ -17,7 +17,7 @@ from peerupgrade.core.rollout import order
 from peerupgrade.core.rollout.commands import AbortRollout, apply_command
 from peerupgrade.core.rollout.progress import rollout_states, rollout_view
 from peerupgrade.core.rollout.slots import slot_request
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import member
 from tests.core.rollouts import HEALTHY, NOW_MS, at, brought, health, rollout, turn, view
@@ -55,7 +55,7 @@ def cluster(size, half):
 
 
 def decide(snapshot):
-    rollout_step(snapshot, NOW_MS, ())
+    rollout_decision(snapshot, NOW_MS, ())
     order.should_hand_over(snapshot, NOW_MS)
     slot_request(snapshot, NOW_MS, ())
 
@@ -81,7 +81,9 @@ def test_a_refusal_and_the_history_name_a_few_of_thousands():
     rolling_back = view(*map(brought, ids), rollout=rollout(rollback=True))
     with pytest.raises(RefusedError, match=r"nodes left: n0, n1, n2, n3, n4 and 1995 more"):
         apply_command(rolling_back, AbortRollout("ann"))
-    ended = rollout_step(view(*map(member, ids), rollout=rollout(skipped=tuple(ids))), NOW_MS, ())
+    ended = rollout_decision(
+        view(*map(member, ids), rollout=rollout(skipped=tuple(ids))), NOW_MS, ()
+    )
     assert ended.inputs.endswith("n18, n19 and 1980 more, done")
 
 

@@ -17,7 +17,7 @@ from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipNode, apply_command
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.slots import slot_request
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.core.store import StoreState, execute
 from tests.core.builders import V, member, next_member, record
 from tests.core.rollouts import (
@@ -99,7 +99,9 @@ def test_a_drained_member_counts_as_down_unless_it_was_skipped(state):
 
 def test_a_turn_can_end_with_the_member_drained():
     left = member("a", "2.0", turn_progress=at(TurnStep.RETURN, TurnState.DRAINED))
-    step = rollout_step(view(left, member("b"), rollout=rollout(turn(abandoned=True))), NOW_MS, ())
+    step = rollout_decision(
+        view(left, member("b"), rollout=rollout(turn(abandoned=True))), NOW_MS, ()
+    )
     assert step.kind is DecisionKind.TURN_ENDED
 
 
@@ -107,7 +109,7 @@ def test_a_turn_can_end_with_the_member_drained():
 def test_a_program_that_was_unhealthy_before_does_not_pause_the_rollout(how):
     by_hand = member("b", "2.0", health=health())  # somebody else has installed it
     shown = view(member("a", health=health()), by_hand, rollout=rollout(on_unhealthy=how))
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
     assert codes(shown)[1:] == [("unhealthy_before", "a"), ("unhealthy_before", "b")]
 
 
@@ -124,13 +126,13 @@ def after(on_unhealthy, ill=None, **changes):
 
 def test_a_program_that_became_unhealthy_pauses_the_rollout():
     shown = after(OnUnhealthy.PAUSE, slots=["c"])
-    step = rollout_step(shown, NOW_MS, {"c"})
+    step = rollout_decision(shown, NOW_MS, {"c"})
     assert step.kind is DecisionKind.ROLLOUT_PAUSED
     assert step.inputs == WORSE
     paused = step.record.rollout
     assert (paused.pause.by, paused.pause.reason) == ("a", step.inputs)
     told = view(*shown.members.values(), rollout=paused)
-    assert rollout_step(told, NOW_MS, {"c"}) is None
+    assert rollout_decision(told, NOW_MS, {"c"}) is None
     assert codes(told) == [("rollout", ""), ("unhealthy_after", "a")]
     assert "fix it, then: peerupgrade upgrade resume; or" in remedy_for(told, "a")
     assert "upgrade resume" not in remedy_for(shown, "a")
@@ -146,14 +148,14 @@ def test_a_program_that_became_unhealthy_pauses_the_rollout():
 
 def test_unknown_health_delays_the_rollout_without_a_pause():
     shown = after(OnUnhealthy.ALL, UNKNOWN, slots=["c"])
-    assert rollout_step(shown, NOW_MS, {"c"}) is None
+    assert rollout_decision(shown, NOW_MS, {"c"}) is None
     assert codes(shown)[1:] == [("unhealthy_after", "a")]
 
 
 def test_an_upgraded_member_that_becomes_unreachable_pauses_the_rollout():
     shown = after(OnUnhealthy.PAUSE, HEALTHY)
-    assert rollout_step(shown, NOW_MS, (), {"a"}) is None  # it may yet answer
-    step = rollout_step(shown, NOW_MS, (), {"a", "c"}, {"a", "c"})
+    assert rollout_decision(shown, NOW_MS, (), {"a"}) is None  # it may yet answer
+    step = rollout_decision(shown, NOW_MS, (), {"a", "c"}, {"a", "c"})
     assert step.inputs == "a was upgraded to 2.0, and became unreachable"
     paused = replace(shown, record=step.record)
     assert told(paused, {"a"}) == [("unhealthy_after", "a", step.inputs)]
@@ -175,12 +177,12 @@ def test_an_upgraded_member_that_becomes_unreachable_pauses_the_rollout():
 def test_a_program_may_be_unhealthy_for_a_moment_because_another_node_was_drained():
     ill = brought("a", health=health(), health_since_ms=NOW_MS - 2000)
     shown = view(ill, member("b"), rollout=rollout(budget=2, on_unhealthy=OnUnhealthy.ALL))
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
     assert next_member(shown, NOW_MS) is None  # no further node is taken down meanwhile
     assert next_deadline_ms(shown, NOW_MS, 0) == NOW_MS + 8000
-    assert rollout_step(shown, NOW_MS + 8000, ()).record.rollout.rollback
+    assert rollout_decision(shown, NOW_MS + 8000, ()).record.rollout.rollback
     alone = view(ill, rollout=rollout())
-    assert rollout_step(alone, NOW_MS, ()) is None  # the rollout does not end either
+    assert rollout_decision(alone, NOW_MS, ()) is None  # the rollout does not end either
 
 
 @pytest.mark.parametrize(
@@ -218,7 +220,8 @@ def test_normal_progress_needs_no_action():
 
 def test_blockers_show_the_newest_probe_and_its_time():
     paused = replace(
-        after(OnUnhealthy.PAUSE), record=rollout_step(after(OnUnhealthy.PAUSE), 10_000, ()).record
+        after(OnUnhealthy.PAUSE),
+        record=rollout_decision(after(OnUnhealthy.PAUSE), 10_000, ()).record,
     )
 
     def now(health, **changes):
@@ -261,13 +264,13 @@ def test_a_failed_turn_shows_the_newest_probe():
 def test_a_member_is_not_judged_during_its_turn():
     ill = brought("a", health=health())
     shown = view(ill, member("c"), slots=["a"], rollout=rollout(turn(), on_unhealthy="all"))
-    step = rollout_step(shown, NOW_MS, {"a"})
+    step = rollout_decision(shown, NOW_MS, {"a"})
     assert step is None
 
 
 def test_all_members_are_rolled_back_if_one_becomes_unhealthy():
     shown = after(OnUnhealthy.ALL, turns=(turn("c"),), pause=Hold("ann", "lunch", 1))
-    step = rollout_step(shown, NOW_MS, ())
+    step = rollout_decision(shown, NOW_MS, ())
     assert (step.kind, step.inputs) == (
         DecisionKind.ROLLOUT_ADJUSTED,
         f"{WORSE}; all are rolled back",
@@ -277,15 +280,15 @@ def test_all_members_are_rolled_back_if_one_becomes_unhealthy():
     assert back.turns[0].abandoned
     alone = view(*shown.members.values(), rollout=replace(back, turns=()))
     assert names(pending_members(alone)) == ["b", "a"]
-    assert rollout_step(alone, NOW_MS, ()) is None
+    assert rollout_decision(alone, NOW_MS, ()) is None
     assert next_member(alone, NOW_MS).id == "b"  # the unhealthy one does not spend the budget
     ended = view(member("a"), rollout=replace(back, turns=()))
-    assert rollout_step(ended, NOW_MS, ()).record.rollout_end.cause == WORSE
+    assert rollout_decision(ended, NOW_MS, ()).record.rollout_end.cause == WORSE
 
 
 def test_one_member_is_rolled_back_and_the_rollout_pauses():
     shown = after(OnUnhealthy.NODE)
-    step = rollout_step(shown, NOW_MS, ())
+    step = rollout_decision(shown, NOW_MS, ())
     assert (step.kind, step.inputs) == (
         DecisionKind.ROLLOUT_ADJUSTED,
         f"{WORSE}; it is rolled back",
@@ -294,13 +297,13 @@ def test_one_member_is_rolled_back_and_the_rollout_pauses():
     assert (left.skipped, left.failed, left.rolling_back) == (("a",), ("a",), ("a",))
     returns = view(*shown.members.values(), slots=["a"], rollout=left)
     assert next_member(returns, NOW_MS).id == "a"
-    given = rollout_step(returns, NOW_MS, {"a"}).record.rollout.turns
+    given = rollout_decision(returns, NOW_MS, {"a"}).record.rollout.turns
     assert [(one.node, one.version) for one in given] == [("a", V("1.0"))]
     work = TurnProgress("3.12", V("1.0"), V("2.0"), TurnStep.UNDRAIN, TurnState.ENDED)
     members = [member("a", turn_progress=work), brought("b"), member("c")]
     over = view(*members, rollout=left)
     assert next_member(over, NOW_MS) is None
-    paused = rollout_step(over, NOW_MS, ()).record.rollout
+    paused = rollout_decision(over, NOW_MS, ()).record.rollout
     assert (paused.pause.by, paused.pause.reason) == ("failures", "a failed; failures allowed: 0")
     resumed = apply_command(view(*members, rollout=paused), ResumeRollout("ann")).rollout
     assert next_member(view(*members, rollout=resumed), NOW_MS).id == "c"
@@ -333,7 +336,7 @@ def test_the_rollback_of_one_member_ignores_pause_window_and_soak_time():
 def test_no_rollback_below_the_acting_version(how):
     shown = after(how)
     risen = replace(shown, record=replace(shown.record, acting=V("2.0")))
-    step = rollout_step(risen, NOW_MS, ())
+    step = rollout_decision(risen, NOW_MS, ())
     assert step.kind is DecisionKind.ROLLOUT_PAUSED
     assert step.inputs.endswith("it cannot be rolled back, because the cluster now acts at 2.0")
 
@@ -343,7 +346,7 @@ def test_a_member_that_stays_unhealthy_after_its_turn_is_rolled_back(how):
     stopped = at(TurnStep.RETURN, TurnState.FAILED, note="not healthy within 60 s")
     ill = member("a", "2.0", turn_progress=stopped, health=health())
     shown = view(ill, member("b"), slots=["a"], rollout=rollout(turn(), on_unhealthy=how))
-    step = rollout_step(shown, NOW_MS, {"a"})
+    step = rollout_decision(shown, NOW_MS, {"a"})
     after_it = step.record.rollout
     why = "a: return failed: not healthy within 60 s"
     if how is OnUnhealthy.PAUSE:
@@ -358,7 +361,7 @@ def test_a_member_that_stays_unhealthy_after_its_turn_is_rolled_back(how):
     if how is not OnUnhealthy.PAUSE:
         assert next_member(over, NOW_MS).id == "a"
     back = view(ill, rollout=rollout(turn(version=V("1.0")), on_unhealthy=how, rollback=True))
-    assert rollout_step(back, NOW_MS, ()).kind is DecisionKind.ROLLOUT_PAUSED
+    assert rollout_decision(back, NOW_MS, ()).kind is DecisionKind.ROLLOUT_PAUSED
 
 
 # --- bake time ------------------------------------------------------------------------------------
@@ -367,19 +370,19 @@ def test_a_member_that_stays_unhealthy_after_its_turn_is_rolled_back(how):
 def test_the_bake_time_begins_when_all_members_are_upgraded():
     bakes = rollout(bake_ms=500, turn_ended_at_ms=NOW_MS - 400)
     shown = view(brought("a"), brought("b", "3.11"), rollout=bakes)
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
     assert codes(shown) == [("rollout", ""), ("baking", "")]
     (_, told) = find_blockers(shown, NOW_MS)
     assert (told.since_ms, told.remedy.split("; or: ")[1]) == (
         NOW_MS - 400,
         "peerupgrade upgrade change --bake 0s",
     )
-    assert rollout_step(shown, NOW_MS + 100, ()).kind is DecisionKind.ROLLOUT_ENDED
+    assert rollout_decision(shown, NOW_MS + 100, ()).kind is DecisionKind.ROLLOUT_ENDED
     again = view(brought("a", joined_at_ms=NOW_MS), rollout=bakes)
-    assert rollout_step(again, NOW_MS + 100, ()) is None
+    assert rollout_decision(again, NOW_MS + 100, ()) is None
     for changes in ({"pause": Hold("ann", "looking", 1)}, {"bake_ms": 0}):
         other = rollout(**{"bake_ms": 500, "turn_ended_at_ms": NOW_MS - 400, **changes})
-        ends = rollout_step(view(brought("a"), rollout=other), NOW_MS + 100, ()) is not None
+        ends = rollout_decision(view(brought("a"), rollout=other), NOW_MS + 100, ()) is not None
         assert ends == ("bake_ms" in changes)
 
 
@@ -388,17 +391,17 @@ def test_any_unhealthy_program_extends_the_bake_time(state):
     by_hand = member("b", "2.0", health=health(state))
     bakes = rollout(bake_ms=500, turn_ended_at_ms=NOW_MS - 600)
     shown = view(brought("a"), by_hand, rollout=bakes)
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
     assert codes(shown) == [("rollout", ""), ("unhealthy_before", "b")]
     left = apply_command(shown, SkipNode("b", "ann")).rollout
-    step = rollout_step(view(brought("a"), by_hand, rollout=left), NOW_MS, ())
+    step = rollout_decision(view(brought("a"), by_hand, rollout=left), NOW_MS, ())
     assert step.kind is DecisionKind.ROLLOUT_ENDED
 
 
 def test_aborts_and_rollbacks_have_no_bake_time():
     for changes in ({"aborted": 1}, {"rollback": 1}):
         over = rollout(bake_ms=500, turn_ended_at_ms=NOW_MS, **changes)
-        assert rollout_step(view(member("a"), rollout=over), NOW_MS, ()).record.rollout is None
+        assert rollout_decision(view(member("a"), rollout=over), NOW_MS, ()).record.rollout is None
 
 
 def test_no_raise_during_the_bake_time():
@@ -422,13 +425,13 @@ def test_a_member_is_not_rolled_back_below_a_later_raise(changes):
     assert next_member(view(brought("a"), rollout=back), NOW_MS).id == "a"
     left_behind = view(brought("a"), rollout=back, acting="2.0")
     assert next_member(left_behind, NOW_MS) is None
-    assert rollout_step(left_behind, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
+    assert rollout_decision(left_behind, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
 
 
 def test_a_rollback_turn_below_the_acting_version_is_abandoned():
     back = rollout(turn(id="3.12", version=V("1.0")), rollback=True)
     left_behind = view(brought("a"), rollout=back, acting="2.0")
-    step = rollout_step(left_behind, NOW_MS, ())
+    step = rollout_decision(left_behind, NOW_MS, ())
     assert step.kind is DecisionKind.ROLLOUT_ADJUSTED
     assert step.record.rollout.turns[0].abandoned
     assert "the cluster now acts at 2.0" in step.inputs
@@ -489,9 +492,9 @@ def test_a_rollback_includes_the_member_that_failed():
 def test_a_canary_pause_does_not_replace_an_operators_pause():
     pause = Hold("ann", "freeze until Monday", 1)
     shown = view(brought("a"), member("b"), rollout=rollout(canary=1, pause=pause))
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
     resumed = replace(shown.record.rollout, pause=None)
-    step = rollout_step(view(*shown.members.values(), rollout=resumed), NOW_MS, ())
+    step = rollout_decision(view(*shown.members.values(), rollout=resumed), NOW_MS, ())
     assert step.record.rollout.pause.by == "canary"
 
 

@@ -15,7 +15,7 @@ from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.slots import slot_request
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import ConfigError, RefusedError
 from tests.core.builders import member, next_member
 from tests.core.rollouts import (
@@ -93,16 +93,16 @@ def test_a_stage_ends_after_its_time_or_with_a_resume():
     two = [member(name) for name in "cd"]
     first = view(upgraded("a", 1), member("b"), *two, rollout=staged)
     assert next_member(first, NOW_MS) is None
-    assert rollout_step(first, NOW_MS + 9_999, ()) is None
+    assert rollout_decision(first, NOW_MS + 9_999, ()) is None
     (waits,) = [one for one in find_blockers(first, NOW_MS) if one.code is RolloutCode.STAGE]
     assert waits.remedy == "wait 10 s; or go on now: peerupgrade upgrade resume"
-    ended = rollout_step(first, NOW_MS + 10_000, ())
+    ended = rollout_decision(first, NOW_MS + 10_000, ())
     assert (ended.kind, ended.record.rollout.stages_done) == (DecisionKind.STAGE_ENDED, 1)
     assert apply_command(first, ResumeRollout("ann")).rollout.stages_done == 1
     assert next_member(replace(first, record=ended.record), NOW_MS).id == "b"
 
     half = view(upgraded("a", 1), upgraded("b", 2), *two, rollout=replace(staged, stages_done=1))
-    paused = rollout_step(half, NOW_MS, ()).record.rollout
+    paused = rollout_decision(half, NOW_MS, ()).record.rollout
     assert (paused.pause.by, paused.stages_done) == ("stage", 2)
     with pytest.raises(RefusedError, match="the rollout is not paused"):
         apply_command(view(member("a"), rollout=staged), ResumeRollout("ann"))
@@ -112,7 +112,7 @@ def test_the_last_stage_does_not_wait():
     """Whatever it says: nobody is left to be upgraded after it."""
     staged = rollout(stages="1,100%")
     done = view(upgraded("a", 1), upgraded("b", 2), rollout=replace(staged, stages_done=1))
-    assert rollout_step(done, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
+    assert rollout_decision(done, NOW_MS, ()).kind is DecisionKind.ROLLOUT_ENDED
 
 
 @pytest.mark.parametrize("text", ["0", "1,,2", "101%", "1:5", "1:5y", "a", "1:", "1," * 20 + "1"])
@@ -137,7 +137,9 @@ def test_unreachable_members_count_as_down():
     assert next_member(view(*members), NOW_MS, unreachable={"gone"}).id == "a"
     shown = view(*members)
     assert slot_request(shown, NOW_MS, (), {"c"}) is None
-    assert rollout_step(replace(shown, slots={"a": Slot("a", BY, 1, 1)}), 1, {"a"}, {"c"}) is None
+    assert (
+        rollout_decision(replace(shown, slots={"a": Slot("a", BY, 1, 1)}), 1, {"a"}, {"c"}) is None
+    )
     named = [(str(one.code), one.subject) for one in find_blockers(shown, NOW_MS, {"c"})]
     assert ("budget_spent", "a") in named
 
@@ -194,7 +196,7 @@ def test_it_pauses_after_the_canaries_and_continues_when_resumed():
     one_down = replace(canaries, turns=(turn("b"),))
     assert next_member(view(*members, rollout=one_down), NOW_MS) is None
     members[1] = brought("b", "3.11")
-    step = rollout_step(view(*members, rollout=canaries), NOW_MS, ())
+    step = rollout_decision(view(*members, rollout=canaries), NOW_MS, ())
     assert step.kind is DecisionKind.ROLLOUT_PAUSED
     paused = step.record.rollout
     assert (paused.strategy.canary, paused.pause.by) == (0, "canary")
@@ -265,7 +267,7 @@ def test_no_turn_begins_outside_of_windows():
     shown = replace(view(member("a"), member("b"), rollout=closed), now_ms=now_ms)
     assert next_member(shown, now_ms) is None
     assert slot_request(shown, now_ms, ()) is None
-    assert rollout_step(replace(shown, slots={"a": Slot("a", BY, 1, 1)}), now_ms, {"a"}) is None
+    assert rollout_decision(replace(shown, slots={"a": Slot("a", BY, 1, 1)}), now_ms, {"a"}) is None
     (_, told) = find_blockers(shown, now_ms)
     assert (told.code, told.since_ms) == (RolloutCode.WINDOW_CLOSED, MONDAY_MS)
     assert "mon 22:00-23:00 UTC, wed 00:00-24:00 UTC" in told.evidence
@@ -293,7 +295,7 @@ def test_the_rollout_pauses_after_the_allowed_failures():
         turn_progress=at(state=TurnState.FAILED, note="no room"),
     )
     may_fail = rollout(turn(), failures=1)
-    step = rollout_step(view(stopped, member("b"), rollout=may_fail), NOW_MS, ())
+    step = rollout_decision(view(stopped, member("b"), rollout=may_fail), NOW_MS, ())
     assert (step.kind, step.inputs) == (
         DecisionKind.ROLLOUT_ADJUSTED,
         "a: install failed: no room; a is left out",
@@ -302,10 +304,13 @@ def test_the_rollout_pauses_after_the_allowed_failures():
     assert (left.turns[0].abandoned, left.skipped, left.failed) == (1, ("a",), ("a",))
     assert left.pause is None
     spent = replace(may_fail, failed=("z",))
-    paused = rollout_step(view(stopped, member("b"), rollout=spent), NOW_MS, ()).record.rollout
+    paused = rollout_decision(view(stopped, member("b"), rollout=spent), NOW_MS, ()).record.rollout
     assert (paused.pause.by, paused.failed, paused.turns) == ("a", ("z",), (turn(),))
     back = replace(may_fail, rollback=True)
-    assert rollout_step(view(stopped, rollout=back), NOW_MS, ()).kind is DecisionKind.ROLLOUT_PAUSED
+    assert (
+        rollout_decision(view(stopped, rollout=back), NOW_MS, ()).kind
+        is DecisionKind.ROLLOUT_PAUSED
+    )
 
 
 def test_resuming_resets_the_count_of_failures():

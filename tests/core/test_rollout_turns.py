@@ -12,7 +12,7 @@ from peerupgrade.core.reasons.rollout_reasons import unhealthy
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.slots import slot_request
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, member, next_member
 from tests.core.rollouts import BY, NOW_MS, UNKNOWN, at, codes, names, rollout, turn, view
 from tests.support.values import replace
@@ -23,11 +23,11 @@ from tests.support.values import replace
 def test_a_turn_is_given_only_with_a_slot():
     shown = view(member("a"), member("b"))
     assert slot_request(shown, NOW_MS, ()) == TakeSlot("a", BY, 1, revision=10)
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
     given = view(member("a"), member("b"), slots=["a"])
-    assert rollout_step(given, NOW_MS, ()) is None  # by another mastership: ask again
+    assert rollout_decision(given, NOW_MS, ()) is None  # by another mastership: ask again
     assert slot_request(given, NOW_MS, ()) == TakeSlot("a", BY, 1, revision=10)
-    step = rollout_step(given, NOW_MS, {"a"})
+    step = rollout_decision(given, NOW_MS, {"a"})
     assert (step.kind, step.inputs) == (DecisionKind.TURN_GIVEN, "a has 1.0")
     assert step.record.rollout.turns == (Turn("3.11", "a", V("2.0"), NOW_MS),)
     assert slot_request(given, NOW_MS, {"a"}) is None
@@ -38,7 +38,7 @@ def test_members_that_fit_into_the_budget_are_taken_down_together():
     shown = view(*members, rollout=rollout(budget=3), master="e")
     assert slot_request(shown, NOW_MS, ()) == TakeSlot("a", BY, 3, revision=10, others=("b", "c"))
     given = view(*members, rollout=rollout(budget=3), master="e", slots="abc")
-    step = rollout_step(given, NOW_MS, {"a", "c"})
+    step = rollout_decision(given, NOW_MS, {"a", "c"})
     assert (step.kind, step.inputs) == (DecisionKind.TURN_GIVEN, "a has 1.0; c has 1.0")
     assert [one.node for one in step.record.rollout.turns] == ["a", "c"]
     all_down = view(*members, rollout=rollout(*map(turn, "abc"), budget=9), master="e")
@@ -86,7 +86,7 @@ def test_turns_end_together():
     assert slot_request(shown, NOW_MS, set("abc")) == ReturnSlot(
         "a", BY, SlotOutcome.UP, others=("b",)
     )
-    step = rollout_step(view(*back, member("c"), slots="c", rollout=turns), NOW_MS, set("abc"))
+    step = rollout_decision(view(*back, member("c"), slots="c", rollout=turns), NOW_MS, set("abc"))
     assert step.kind is DecisionKind.TURN_ENDED
     assert [one.node for one in step.record.rollout.turns] == ["c"]
     assert step.record.rollout.turns_done == 2
@@ -95,9 +95,9 @@ def test_turns_end_together():
 def test_a_turn_ends_only_after_its_slot_was_returned():
     back = member("a", "2.0", turn_progress=at(TurnStep.UNDRAIN, TurnState.ENDED))
     shown = view(back, member("b"), slots=["a"], rollout=rollout(turn()))
-    assert rollout_step(shown, NOW_MS, {"a"}) is None
+    assert rollout_decision(shown, NOW_MS, {"a"}) is None
     assert slot_request(shown, NOW_MS, {"a"}) == ReturnSlot("a", BY, SlotOutcome.UP)
-    step = rollout_step(replace(shown, slots={}), NOW_MS, ())
+    step = rollout_decision(replace(shown, slots={}), NOW_MS, ())
     assert (step.kind, step.record.rollout.turns) == (DecisionKind.TURN_ENDED, ())
 
 
@@ -114,10 +114,10 @@ def test_the_duration_of_turns_is_kept_until_the_end(changes, gone, counted):
     back = member("a", "2.0", turn_progress=at(TurnStep.UNDRAIN, TurnState.ENDED))
     known = rollout(turn(**changes), turns_done=2, turns_duration_ms=5000)
     shown = view(member("b", "2.0") if gone else back, rollout=known)
-    step = rollout_step(shown, NOW_MS, ())
+    step = rollout_decision(shown, NOW_MS, ())
     assert step.kind is DecisionKind.TURN_ENDED
     assert (step.record.rollout.turns_done, step.record.rollout.turns_duration_ms) == counted
-    end = rollout_step(replace(shown, record=step.record), NOW_MS, ()).record.rollout_end
+    end = rollout_decision(replace(shown, record=step.record), NOW_MS, ()).record.rollout_end
     assert (end.turns_done, end.turns_duration_ms) == counted
 
 
@@ -139,14 +139,14 @@ def test_a_slot_without_a_restart_is_returned_unused(slot, outcome):
 def test_the_turn_of_a_member_that_has_left_ends():
     shown = view(member("b"), slots=["a"], rollout=rollout(turn()))
     assert slot_request(shown, NOW_MS, ()) == ReturnSlot("a", BY, SlotOutcome.GONE)
-    assert rollout_step(replace(shown, slots={}), NOW_MS, ()).kind is DecisionKind.TURN_ENDED
+    assert rollout_decision(replace(shown, slots={}), NOW_MS, ()).kind is DecisionKind.TURN_ENDED
 
 
 def test_progress_of_another_turn_is_ignored():
     old = at(TurnStep.UNDRAIN, TurnState.ENDED, turn="3.8")
     shown = view(member("a", turn_progress=old), slots=["a"], rollout=rollout(turn()))
     assert slot_request(shown, NOW_MS, ()) is None
-    assert rollout_step(shown, NOW_MS, ()) is None
+    assert rollout_decision(shown, NOW_MS, ()) is None
 
 
 def test_a_lost_slot_is_taken_again_while_the_member_may_be_down():
@@ -164,7 +164,7 @@ def test_a_leftover_slot_is_returned_but_not_that_of_an_operator():
 
 
 def test_a_rollout_ends_when_all_unskipped_members_are_upgraded():
-    step = rollout_step(
+    step = rollout_decision(
         view(member("a", "2.0"), member("b"), rollout=rollout(skipped=("b",))), NOW_MS, ()
     )
     assert step.kind is DecisionKind.ROLLOUT_ENDED
@@ -175,7 +175,7 @@ def test_a_rollout_ends_when_all_unskipped_members_are_upgraded():
 
 def test_an_unverified_store_stops_the_rollout():
     shown = replace(view(member("a"), slots=["a"]), identity="another server")
-    assert rollout_step(shown, NOW_MS, {"a"}) is None
+    assert rollout_decision(shown, NOW_MS, {"a"}) is None
     assert slot_request(shown, NOW_MS, {"a"}) is None
     assert not should_hand_over(
         replace(view(member("a"), member("b", "2.0"), master="a"), identity="x"), NOW_MS
@@ -209,7 +209,7 @@ def test_progress_and_remaining_time_are_shown():
 def test_a_node_upgrade_that_waited_for_an_operator_is_no_measure(attempt, counted):
     done = member("a", "2.0", turn_progress=at(TurnStep.UNDRAIN, TurnState.ENDED))
     shown = view(done, member("b"), rollout=rollout(turn(attempt=attempt)))
-    ended = rollout_step(shown, NOW_MS, ()).record.rollout
+    ended = rollout_decision(shown, NOW_MS, ()).record.rollout
     assert (ended.turns, ended.turns_done) == ((), counted)
 
 

@@ -2,14 +2,14 @@
 
 import pytest
 
-from peerupgrade.core.data.progress import due_steps
-from peerupgrade.core.messages.effects import RunSteps, StopSteps
+from peerupgrade.core.data.progress import due_hooks
+from peerupgrade.core.messages.effects import RunHooks, StopHooks
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.messages.requests import SaveStep
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
-from peerupgrade.core.model.steps import Job, StepPhase, StepState
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.data_reasons import DataCode
@@ -19,10 +19,10 @@ from tests.core.test_master import began, read, requested
 from tests.support.values import replace
 
 HAS = {"before": (V("2.0"),), "migration": (V("2.0"),)}
-STEPS = {StepPhase.BEFORE: frozenset({V("2.0")}), StepPhase.MIGRATION: frozenset({V("2.0")})}
-BEFORE = Job(StepPhase.BEFORE, V("1.0"), V("2.0"))
+STEPS = {HookPhase.BEFORE: frozenset({V("2.0")}), HookPhase.MIGRATION: frozenset({V("2.0")})}
+BEFORE = Job(HookPhase.BEFORE, V("1.0"), V("2.0"))
 BEGUN = record(upgrade=UpgradeInProgress("1.0", 1))
-MIGRATION = Job(StepPhase.MIGRATION, V("1.0"), V("2.0"))
+MIGRATION = Job(HookPhase.MIGRATION, V("1.0"), V("2.0"))
 
 
 def raising(**changes):
@@ -43,16 +43,16 @@ def at(the_record, *states, steps=HAS, **changes):
     return snapshot(the_record, one, steps={one.key: one for one in states}, **changes)
 
 
-def state(done=0, total=0, phase=StepPhase.BEFORE, version="2.0", **changes):
+def state(done=0, total=0, phase=HookPhase.BEFORE, version="2.0", **changes):
     began = {"started_at_ms": 990_000}
-    return StepState(phase, V(version), "fill", done=done, total=total, **(began | changes))
+    return HookState(phase, V(version), "fill", done=done, total=total, **(began | changes))
 
 
 def test_the_acting_version_rises_after_the_before_steps():
     master, effects = began(at(raising()), steps=STEPS)
-    assert effects == [RunSteps(BEFORE, 4, "token")]
+    assert effects == [RunHooks(BEFORE, 4, "token")]
     assert requested(master.decide(1.0)) == []
-    (commit,) = requested(master.steps_done(2.0, BEFORE, 4))
+    (commit,) = requested(master.hooks_done(2.0, BEFORE, 4))
     assert commit.kind == DecisionKind.PREPARED
     written = replace(commit.record, revision=11)
     (commit,) = requested(master.replied(2.0, 2, Done(View(written, "server"))))
@@ -61,9 +61,9 @@ def test_the_acting_version_rises_after_the_before_steps():
 
 def test_the_data_version_rises_after_the_migrations():
     master, effects = began(at(settled()), steps=STEPS)
-    assert RunSteps(MIGRATION, 4, "token") in effects
+    assert RunHooks(MIGRATION, 4, "token") in effects
     assert requested(read(master, master.decide(1.0), at(settled()))) == []
-    (commit,) = requested(read(master, master.steps_done(2.0, MIGRATION, 4), at(settled())))
+    (commit,) = requested(read(master, master.hooks_done(2.0, MIGRATION, 4), at(settled())))
     assert commit.kind == DecisionKind.CONVERTED
 
 
@@ -76,13 +76,13 @@ def test_without_steps_nothing_waits():
 
 def test_steps_of_a_skipped_version_are_due():
     skipping = raising(floor=V("3.0"))
-    assert due_steps(at(skipping)) == {V("2.0")}
-    assert due_steps(at(record("2.0", floor=V("3.0")))) == frozenset()
+    assert due_hooks(at(skipping)) == {V("2.0")}
+    assert due_hooks(at(record("2.0", floor=V("3.0")))) == frozenset()
 
 
 def test_a_step_that_has_begun_stays_due_without_its_member():
-    assert due_steps(at(raising(), state(1, 3), steps={})) == {V("2.0")}
-    assert due_steps(at(raising(), state(3, 3, finished=True), steps={})) == frozenset()
+    assert due_hooks(at(raising(), state(1, 3), steps={})) == {V("2.0")}
+    assert due_hooks(at(raising(), state(3, 3, finished=True), steps={})) == frozenset()
 
 
 def raised_with_steps():
@@ -105,17 +105,17 @@ def raised_with_steps():
 )
 def test_migrations_stay_due_after_their_programs_have_left(others):
     view = snapshot(raised_with_steps(), member("b", "2.0"), *others)
-    assert due_steps(view) == {V("2.0")}
+    assert due_hooks(view) == {V("2.0")}
     (waits,) = [one for one in all_blockers(view, 1_000_000) if one.code is DataCode.MIGRATION]
     assert waits.remedy == "start a program that registers the steps of 2.0"
-    finished = state(3, 3, phase=StepPhase.MIGRATION, finished=True)
-    assert due_steps(replace(view, steps={finished.key: finished})) == frozenset()
+    finished = state(3, 3, phase=HookPhase.MIGRATION, finished=True)
+    assert due_hooks(replace(view, steps={finished.key: finished})) == frozenset()
 
 
 def test_before_steps_stay_due_after_their_member_has_left():
     before = snapshot(BEGUN, member("a", "2.0", steps=HAS), member("b", "2.0"))
     floor = next_decision(before, before.now_ms, MasterKnowledge()).record
-    assert due_steps(snapshot(floor, member("b", "2.0"))) == {V("2.0")}
+    assert due_hooks(snapshot(floor, member("b", "2.0"))) == {V("2.0")}
     older = snapshot(floor, member("b", "1.0"))  # withdrawn, it is forgotten
     assert next_decision(older, older.now_ms, MasterKnowledge()).record.announced_steps == ()
 
@@ -123,17 +123,17 @@ def test_before_steps_stay_due_after_their_member_has_left():
 def test_results_of_another_mastership_or_job_are_ignored():
     master, _ = began(at(raising()), steps=STEPS)
     for job, epoch in ((BEFORE, 3), (MIGRATION, 4)):
-        assert master.steps_done(1.0, job, epoch) == []
-        assert master.steps_failed(1.0, job, epoch, "no") == []
-    assert master.steps.failure == ""
+        assert master.hooks_done(1.0, job, epoch) == []
+        assert master.hooks_failed(1.0, job, epoch, "no") == []
+    assert master.hooks.failure == ""
 
 
 def test_failed_steps_are_repeated_after_a_pause():
     master, _ = began(at(raising()), steps=STEPS)
-    master.steps_failed(1.0, BEFORE, 4, "no room")
-    assert master.steps.failure == "no room"
+    master.hooks_failed(1.0, BEFORE, 4, "no room")
+    assert master.hooks.failure == "no room"
     assert requested(master.decide(1.5)) == []
-    assert RunSteps(BEFORE, 4, "token") in master.decide(2.0)
+    assert RunHooks(BEFORE, 4, "token") in master.decide(2.0)
 
 
 def test_steps_that_are_no_longer_due_are_interrupted():
@@ -143,21 +143,21 @@ def test_steps_that_are_no_longer_due_are_interrupted():
     assert withdraw.kind == DecisionKind.FLOOR_WITHDRAWN
     lowered = replace(withdraw.record, revision=12)
     effects = master.replied(1.0, 2, Done(View(lowered, "server")))
-    assert StopSteps() in effects
+    assert StopHooks() in effects
     master, _ = began(at(settled()), steps=STEPS)
     paused = settled(revision=11, pause=Hold("ann", "wait", 1))
-    assert StopSteps() in read(master, master.receive_record(1.0, paused), at(paused))
+    assert StopHooks() in read(master, master.receive_record(1.0, paused), at(paused))
     master, _ = began(at(raising()), steps=STEPS)
-    assert StopSteps() in master.end()
+    assert StopHooks() in master.end()
 
 
 def test_a_master_without_the_steps_hands_over():
     master, effects = began(at(raising()), steps={})
-    assert not any(isinstance(effect, RunSteps) for effect in effects)
-    assert master.steps.needs_other_master
+    assert not any(isinstance(effect, RunHooks) for effect in effects)
+    assert master.hooks.needs_other_master
     nobody = at(raising(), state(1, 3), steps={})
     master, _ = began(nobody, steps={})
-    assert not master.steps.needs_other_master
+    assert not master.hooks.needs_other_master
 
 
 # --- the store ------------------------------------------------------------------------------------
@@ -214,6 +214,6 @@ def test_blockers_show_the_progress_of_steps():
         at(raising(), state(5, 10, failure="no room"))
     )
     runs = (DataCode.MIGRATION, "2.0 fill", "migration 'fill' for 2.0 is running")
-    assert runs in codes(at(settled(), state(phase=StepPhase.MIGRATION)))
+    assert runs in codes(at(settled(), state(phase=HookPhase.MIGRATION)))
     finished = state(10, 10, finished=True)
     assert not any(code is DataCode.BEFORE_STEP for code, *_ in codes(at(raising(), finished)))

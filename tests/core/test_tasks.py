@@ -11,7 +11,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, StartTask, apply_command
 from peerupgrade.core.rollout.members import pending_members, version_before
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_turn import walker
@@ -50,7 +50,7 @@ def test_a_task_goes_on_after_a_raise_that_its_member_has_joined_meanwhile():
     begun = replace(DONE, step=TurnStep.DRAIN, state=TurnState.RUNNING)
     given = replace(TASK, turns=(TURN,))
     raised = snapshot(record("2.0", rollout=given), member("a", "2.0", turn_progress=begun))
-    assert rollout_step(raised, 1_000_000, ("a",)) is None
+    assert rollout_decision(raised, 1_000_000, ("a",)) is None
 
 
 def test_what_a_task_cannot_do_is_refused():
@@ -68,7 +68,7 @@ def test_what_a_task_cannot_do_is_refused():
 
 
 def test_its_end_leaves_the_last_upgrade_as_it_was():
-    step = rollout_step(view(member("a", turn_progress=DONE), rollout=TASK), 1_000_000, ())
+    step = rollout_decision(view(member("a", turn_progress=DONE), rollout=TASK), 1_000_000, ())
     assert (step.kind, step.inputs) == (DecisionKind.ROLLOUT_ENDED, "restart, done")
     assert (step.record.task_end.task, step.record.rollout_end) == ("restart", None)
 

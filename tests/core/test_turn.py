@@ -42,7 +42,7 @@ def walker(
     config = NodeConfig("a", V("1.0"), V("0"), installs=True)
     membership = Membership(config, Persistence(memory, Random(1), Timers()), Random(1), Timers())
     membership.view, membership.registration.registered = View(acknowledged, "server"), True
-    membership.operation.version = V("1.0") if member_state is MembershipState.SERVING else None
+    membership.switch.version = V("1.0") if member_state is MembershipState.SERVING else None
     membership.registration.member_state = member_state
     membership.registration.reported = replace(membership.registration.reported, membership=told)
     prober = Prober(probing, membership, membership.timers)
@@ -339,7 +339,7 @@ def test_a_drained_member_is_undrained_once_its_program_is_healthy():
 def test_no_member_is_undrained_before_it_operates():
     made = back(DRAINED, OVER)
     probed(made, 1.0)
-    made.membership.operation.version = None
+    made.membership.switch.version = None
     assert made.reconcile(1.0) == []
 
 

@@ -7,9 +7,9 @@ import pytest
 import pytest_asyncio
 
 from peerupgrade import ConfigError, DataError, Node, RefusedError, StepContext
-from peerupgrade.core.messages.effects import RunSteps
+from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
-from peerupgrade.runtime.program.steps import StepRecorder
+from peerupgrade.runtime.program.hook_callbacks import HookRecorder
 from tests.data.conftest import Cluster
 
 pytestmark = pytest.mark.asyncio
@@ -169,8 +169,8 @@ async def test_an_old_master_saves_no_progress(cluster):
     with pytest.raises(RefusedError, match="the step is no longer due"):
         await late.save({"row": 2})
     progress = late._progress
-    run = RunSteps(progress._run.job, 1, "an older token")
-    stale = StepContext(StepRecorder(progress._store, run, progress.state))
+    run = RunHooks(progress._run.job, 1, "an older token")
+    stale = StepContext(HookRecorder(progress._store, run, progress.state))
     with pytest.raises(RefusedError, match="this node lost mastership to a"):
         await stale.save({"row": 3})
     snapshot = (await cluster.nodes["a"].operations.report()).snapshot

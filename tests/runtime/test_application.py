@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from peerupgrade.core.messages.effects import RunSteps, StopSteps
-from peerupgrade.core.model.steps import Job, StepPhase
+from peerupgrade.core.messages.effects import RunHooks, StopHooks
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.versions import Version
 from peerupgrade.runtime.program.application import ApplicationRunner
 
@@ -38,15 +38,15 @@ async def test_a_step_never_runs_twice_at_once_however_often_it_is_stopped_and_s
 
     application = SimpleNamespace(steps=steps)
     runner = ApplicationRunner(application, None, lambda _input: None, spawn)
-    run = RunSteps(Job(StepPhase.BEFORE, Version("1", "1.0"), Version("2", "2.0")), 1, "token")
+    run = RunHooks(Job(HookPhase.BEFORE, Version("1", "1.0"), Version("2", "2.0")), 1, "token")
     for _ in range(3):
         runner.perform(run)
         await asyncio.sleep(0)
-        runner.perform(StopSteps())
+        runner.perform(StopHooks())
         await asyncio.sleep(0)
     runner.perform(run)
     while steps.begun < 2:
         await asyncio.sleep(0.01)
     assert steps.most == 1
-    runner.perform(StopSteps())
+    runner.perform(StopHooks())
     await asyncio.wait(tasks)

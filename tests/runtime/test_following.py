@@ -12,7 +12,7 @@ import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.requests import ReadSnapshot, SetHold
-from peerupgrade.runtime.following import Following
+from peerupgrade.runtime.store_copy import StoreCopy
 from tests.core.builders import member, record, snapshot
 
 pytestmark = pytest.mark.asyncio
@@ -110,7 +110,7 @@ async def test_whoever_begins_to_watch_during_an_outage_sees_the_last_known_stat
 
 
 async def test_messages_that_arrive_before_an_older_reply_are_kept():
-    view, following = snapshot(record(), member("a")), Following()
+    view, following = snapshot(record(), member("a")), StoreCopy()
     following.begin_read()
     following.read(0.0, view)
     assert not following.must_read(0.1, 0)
@@ -122,7 +122,7 @@ async def test_messages_that_arrive_before_an_older_reply_are_kept():
 
 
 async def test_the_store_is_read_again_after_a_gap_or_without_a_reply():
-    view, following = snapshot(record(), member("a")), Following()
+    view, following = snapshot(record(), member("a")), StoreCopy()
     following.begin_read()
     following.receive(MemberChanged("b", member("b"), view.members_revision + 2))
     following.read(0.0, view)

@@ -10,7 +10,7 @@ from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.turns import TurnCallbacks, TurnContext, with_timeout
+from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks, TurnContext, with_timeout
 
 pytestmark = pytest.mark.asyncio
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from peerupgrade.wire.guards import WINDOW, ReplayGuard, SourceLimits
+from peerupgrade.wire.packet_guards import WINDOW, ReplayGuard, SourceLimits
 
 SESSION = b"session1"
 

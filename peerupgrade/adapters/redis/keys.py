@@ -98,7 +98,7 @@ class Keys:
 
     @property
     def steps(self) -> str:
-        """A hash: progress of the application's own steps."""
+        """A hash: progress of the application's hooks."""
         return self._named("steps")
 
     def records(self, collection: str) -> str:

@@ -1,6 +1,6 @@
 """A store whose shared data has partitions, which may be on several servers of a Redis Cluster.
 
-The steps of each request are in `core/data/servers.py`; here they are carried out.
+The questions of each request are in `core/data/partition_requests.py`; here they are asked.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 from peerupgrade.adapters.redis.keys import partition_names
 from peerupgrade.adapters.redis.store import RedisStore
-from peerupgrade.core.data.servers import Question, concerns_partitions, dialogue
+from peerupgrade.core.data.partition_requests import Question, concerns_partitions, dialogue
 from peerupgrade.core.messages.replies import Failed, Reply, Stale
 from peerupgrade.core.messages.requests import Fetch, ReadRecord, Request, Scan, Write
 from peerupgrade.core.model.partitions import Layout, Place
@@ -68,11 +68,11 @@ class PartitionedStore:
                 if place.layout in record.layouts
             }
         places = asyncio.Semaphore(_AT_ONCE)  # of its own: others must not wait for a hung server
-        steps = dialogue(request, record)
+        asking = dialogue(request, record)
         replies: Sequence[Reply] | None = None
         while True:
             try:
-                questions = steps.send(replies)  # type: ignore[arg-type] # None starts it
+                questions = asking.send(replies)  # type: ignore[arg-type] # None starts it
             except StopIteration as end:
                 reply: Reply = end.value
                 return reply

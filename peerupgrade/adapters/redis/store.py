@@ -32,7 +32,7 @@ from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.servers import PartitionClient, Servers
-from peerupgrade.core.data.servers import latest_placing
+from peerupgrade.core.data.partition_requests import latest_placing
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.replies import (
     Admitted,
@@ -84,12 +84,12 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 from peerupgrade.wire import (
     broadcast_to_text,
+    hook_from_fields,
     member_from_fields,
     record_from_fields,
     record_to_fields,
     request_to_fields,
     slot_from_fields,
-    step_from_fields,
     tombstone_from_fields,
 )
 from peerupgrade.wire.record_changes import mark_of, rollout_change
@@ -240,9 +240,9 @@ class RedisStore:
             answer = await self._run(line, request)
         return self._read(*answer)
 
-    def send_to_master(self, news: FloorAcknowledged) -> None:
+    def send_to_master(self, message: FloorAcknowledged) -> None:
         """See `ports`."""
-        self.client.post(b"PUBLISH", self._keys.members_channel, broadcast_to_text(news))
+        self.client.post(b"PUBLISH", self._keys.members_channel, broadcast_to_text(message))
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the history, newest first; each has an `id`.
@@ -479,7 +479,7 @@ def _snapshot(
             name: _collection(_map(about), _map(parked), int(skipped))
             for name, about, parked, skipped in zip(*[iter(collections)] * 4, strict=True)
         },
-        steps={key: step_from_fields(_decode(text)) for key, text in _map(steps).items()},
+        steps={key: hook_from_fields(_decode(text)) for key, text in _map(steps).items()},
     )
 
 

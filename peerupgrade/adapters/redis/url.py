@@ -191,23 +191,23 @@ def _db(scheme: str, text: str) -> int:
 
 
 def _service_and_db(scheme: str, kind: Kind, path: str) -> tuple[str, int | None]:
-    steps = path.removeprefix("/").rstrip("/").split("/") if path.strip("/") else []
+    segments = path.removeprefix("/").rstrip("/").split("/") if path.strip("/") else []
     service = ""
     if kind == "sentinel":
-        if not steps or not steps[0]:
+        if not segments or not segments[0]:
             raise _bad(
                 scheme,
                 "does not name the service that the Sentinels watch",
                 "end it with /SERVICE, the name in 'sentinel monitor SERVICE ...'",
             )
-        service = unquote(steps.pop(0))
-    if len(steps) > 1:
+        service = unquote(segments.pop(0))
+    if len(segments) > 1:
         raise _bad(
             scheme,
             "has too long a path",
             "end it with the number of the database; write %2F for a '/' in a password",
         )
-    return service, _db(scheme, steps[0]) if steps else None
+    return service, _db(scheme, segments[0]) if segments else None
 
 
 def _hosts(scheme: str, kind: Kind, text: str) -> tuple[Address, ...]:

@@ -15,7 +15,7 @@ from peerupgrade.compat.names import step_method
 from peerupgrade.errors import ConfigError
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import IsStepDone, RunStep, TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, TurnContext
 
 GROUP = "peerupgrade.steps"
 PREPARE = "prepare"
@@ -93,7 +93,7 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
     Raises:
         ConfigError: two loaded objects have the same step.
     """
-    from peerupgrade.runtime.program.turns import with_timeout
+    from peerupgrade.runtime.program.turn_callbacks import with_timeout
 
     found: TurnSteps = {}
     if preparing := [name for name, steps in loaded.items() if _has(steps, PREPARE)]:

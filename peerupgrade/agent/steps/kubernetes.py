@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from lightkube.resources.apps_v1 import StatefulSet
     from lightkube.resources.core_v1 import Pod
 
-    from peerupgrade.runtime.program.turns import TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")
 

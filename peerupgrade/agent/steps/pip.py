@@ -30,7 +30,7 @@ from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
 from peerupgrade.errors import ConfigError
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")
 

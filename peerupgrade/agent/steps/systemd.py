@@ -14,7 +14,7 @@ from peerupgrade.agent.steps import check_options
 from peerupgrade.errors import ConfigError
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import TurnContext
+    from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")
 

@@ -1,4 +1,4 @@
-"""Responses about shared data and the application's own steps."""
+"""Responses about shared data and the application's hooks."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
 
 
 class StepProgress(Response, frozen=True, kw_only=True):
-    """One of the application's own steps.
+    """One of the application's hooks.
 
     Attributes:
         phase: `before` the acting version rises, or `migration` after all have settled.
-        units, units_done: as reported by the step; 0 `units` if it reports none.
+        units, units_done: as reported by the hook; 0 `units` if it reports none.
         progress: from 0 to 1.
         failure: error of its last run; else empty.
         remaining_s: estimate; null if there is none.

@@ -52,7 +52,7 @@ class NodeInfo(Response, frozen=True, kw_only=True):
         store_failure: why the store's last response is missing; else empty.
         quorum_lost: too few lock servers answered.
         callback_failure: why the node's callbacks failed; else empty.
-        step_failure: why a step before the raise failed; else empty.
+        step_failure: why a hook before the raise failed; else empty.
         master_last_contact_s: seconds since the last contact with a master; null if there was none.
     """
 

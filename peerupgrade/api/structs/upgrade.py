@@ -210,7 +210,7 @@ class IntermediateVersion(Response, frozen=True, kw_only=True):
 
 
 class PlannedSteps(Response, frozen=True, kw_only=True):
-    """The application's own steps for a version, and the nodes that have them."""
+    """The application's hooks for a version, and the nodes that have them."""
 
     phase: str = ""
     version: str = ""

@@ -1,4 +1,4 @@
-"""Progress of conversions and upgrade steps, calculated from a snapshot."""
+"""Progress of conversions and hooks, calculated from a snapshot."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_scheme
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.steps import StepState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
 
@@ -101,25 +101,25 @@ def _progress(
     return CollectionProgress(name, target, view, total, left, remaining_s, parts)
 
 
-# --- upgrade steps of the application -------------------------------------------------------------
+# --- hooks of the application -------------------------------------------------------------
 
 
-class StepProgress(Struct, frozen=True):
-    """Progress of a step that has begun; `remaining_s` is an estimate, None if unknown."""
+class HookProgress(Struct, frozen=True):
+    """Progress of a hook that has begun; `remaining_s` is an estimate, None if unknown."""
 
-    state: StepState
+    state: HookState
     remaining_s: float | None
 
     @property
     def share(self) -> float:
-        """Completed share of the step, from 0 to 1."""
+        """Completed share of the hook, from 0 to 1."""
         if self.state.finished:
             return 1.0
         return min(1.0, self.state.done / self.state.total) if self.state.total else 0.0
 
 
-def due_steps(snapshot: Snapshot) -> frozenset[Version]:
-    """Return the versions whose steps are due: members have or had some, or some have begun."""
+def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
+    """Return the versions whose hooks are due: members have or had some, or some have begun."""
     record = snapshot.record
     job = record.job if record is not None else None
     if record is None or job is None:
@@ -127,23 +127,23 @@ def due_steps(snapshot: Snapshot) -> frozenset[Version]:
     there = {
         version
         for member in snapshot.members.values()
-        for version in step_versions(member, job.phase)
+        for version in hook_versions(member, job.phase)
     }
     begun = {
-        step.version
-        for step in snapshot.steps.values()
-        if step.phase == job.phase and not step.finished
+        hook.version
+        for hook in snapshot.steps.values()
+        if hook.phase == job.phase and not hook.finished
     }
-    known = {step.version for step in snapshot.steps.values() if step.phase == job.phase}
+    known = {hook.version for hook in snapshot.steps.values() if hook.phase == job.phase}
     had = {version for phase, version in record.announced_steps if phase == job.phase} - known
     # mutant: R13g
     return frozenset(version for version in there | begun | had if job.covers(job.phase, version))
 
 
-def with_announced_steps(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
-    """Return the record of a raise, extended by the steps that its members have for it.
+def with_announced_hooks(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
+    """Return the record of a raise, extended by the hooks that its members have for it.
 
-    The steps remain due even if the programs that have them leave, or are rolled back.
+    The hooks remain due even if the programs that have them leave, or are rolled back.
     """
     assert record.acting is not None
     assert record.floor is not None
@@ -157,8 +157,8 @@ def with_announced_steps(record: ClusterRecord, snapshot: Snapshot) -> ClusterRe
     return replace(record, announced_steps=tuple(sorted({*record.announced_steps, *found})))
 
 
-def members_with_steps(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
-    """Return the serving members that have all of these steps."""
+def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
+    """Return the serving members that have all of these hooks."""
     assert snapshot.record is not None
     job = snapshot.record.job
     if job is None:
@@ -167,29 +167,29 @@ def members_with_steps(snapshot: Snapshot, wanted: frozenset[Version]) -> list[s
         name
         for name in sort_naturally(snapshot.members)
         if (member := snapshot.members[name]).membership is MembershipState.SERVING
-        and wanted <= step_versions(member, job.phase)
+        and wanted <= hook_versions(member, job.phase)
     ]
 
 
-def step_versions(member: Member, phase: str) -> frozenset[Version]:
-    """Return the versions for which a member has steps."""
+def hook_versions(member: Member, phase: str) -> frozenset[Version]:
+    """Return the versions for which a member has hooks."""
     return frozenset(member.steps.get(phase, ()))
 
 
-def step_progress(snapshot: Snapshot, now_ms: int) -> list[StepProgress]:
-    """Return the progress of every due step that has begun; `now_ms`: the store's clock."""
+def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
+    """Return the progress of every due hook that has begun; `now_ms`: the store's clock."""
     record = snapshot.record
     job = record.job if record is not None else None
     if job is None:
         return []
-    due = (step for step in snapshot.steps.values() if job.covers(step.phase, step.version))
+    due = (hook for hook in snapshot.steps.values() if job.covers(hook.phase, hook.version))
     return [
-        StepProgress(step, _remaining_s(step, now_ms))
-        for step in sorted(due, key=lambda step: (step.version, step.started_at_ms, step.name))
+        HookProgress(hook, _remaining_s(hook, now_ms))
+        for hook in sorted(due, key=lambda hook: (hook.version, hook.started_at_ms, hook.name))
     ]
 
 
-def _remaining_s(state: StepState, now_ms: int) -> float | None:
+def _remaining_s(state: HookState, now_ms: int) -> float | None:
     if not 0 < state.done <= state.total:
         return None
     took_s = max(0, now_ms - state.started_at_ms) / 1000

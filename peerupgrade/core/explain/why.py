@@ -12,7 +12,7 @@ from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
-from peerupgrade.core.explain.rollout import drained_blockers, rollout_blockers
+from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import CONTRACTED, Member
 from peerupgrade.core.model.snapshot import Snapshot

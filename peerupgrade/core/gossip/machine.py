@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.gossip.detector import HELPERS, Detector, Verdict
 from peerupgrade.core.gossip.discovery import Discovery
-from peerupgrade.core.gossip.events import installed_events, node_events
+from peerupgrade.core.gossip.heartbeat_events import installed_events, node_events
 from peerupgrade.core.gossip.ping_relay import PingRelay, is_relayed
 from peerupgrade.core.gossip.roster import Others, Roster, is_present, supersedes
 from peerupgrade.core.gossip.spreading import DIRECT_MAX, Queue, relays

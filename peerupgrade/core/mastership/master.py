@@ -2,8 +2,8 @@
 
 Theory of operation: the master keeps a copy of the store's state. The members' channel updates it,
 and the master reads everything again whenever it has missed a change. `next_decision` and
-`rollout_step` decide from that copy, and the store accepts a decision only if the copy was current.
-So an outdated copy costs one round trip and nothing else.
+`rollout_decision` decide from that copy, and the store accepts a decision only if the copy was
+current. So an outdated copy costs one round trip and nothing else.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from msgspec.structs import replace
 
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
 from peerupgrade.core.data.moving import MoveWatch
-from peerupgrade.core.data.progress import due_steps
+from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
+from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.leases import next_exclusion, with_renewed_lease
-from peerupgrade.core.mastership.upgrade_steps import UpgradeSteps
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MasterHeartbeat,
     MemberChanged,
-    MemberNews,
+    MemberMessage,
 )
 from peerupgrade.core.messages.effects import (
     CallStore,
@@ -58,15 +58,15 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.steps import Job
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.decision_filter import awaited_member, may_allow_decision
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request, slots_after
-from peerupgrade.core.rollout.transitions import rollout_step
+from peerupgrade.core.rollout.transitions import rollout_decision
 
 _RETRY_S = 0.2
 _PAUSE_S = 1.0  # after a failure, and between reads without a subscription
@@ -80,7 +80,7 @@ class Master:
 
     timers: Timers
     quarantine_s: float = 5.0
-    steps: UpgradeSteps = field(default_factory=UpgradeSteps)
+    hooks: DueHooks = field(default_factory=DueHooks)
     unreachable: Callable[[], frozenset[str]] = frozenset  # members suspected or failed by gossip
     failed: Callable[[], frozenset[str]] = frozenset  # members failed by gossip
     epoch: int = 0
@@ -113,7 +113,7 @@ class Master:
         """Return a copy that continues independently."""
         clone = copy(self)
         clone.timers = timers
-        clone.steps, clone.conversion = copy(self.steps), copy(self.conversion)
+        clone.hooks, clone.conversion = copy(self.hooks), copy(self.conversion)
         clone.moving = copy(self.moving)
         return clone
 
@@ -128,7 +128,7 @@ class Master:
         self.fenced, self.must_hand_over = False, False
         self.snapshot, self._pending, self._subscribed = None, None, False
         self.acknowledged = ()
-        self.steps.begin()
+        self.hooks.begin()
         self.conversion, self.moving = ConversionWatch(), MoveWatch(self.full_pace)
         self._own_slots, self._slots_not_before_s = frozenset(), 0.0
         self._not_before_s, self._poll_not_before_s, self._since_ms = 0.0, now + _PAUSE_S, 0
@@ -140,7 +140,7 @@ class Master:
         epoch, self.epoch = self.epoch, 0
         self.snapshot, self._pending = None, None
         return [
-            *self.steps.stop(),
+            *self.hooks.stop(),
             WatchMembers(False),
             Emit(EventName.LOST_MASTERSHIP, f"epoch {epoch}"),
         ]
@@ -157,12 +157,12 @@ class Master:
         self._stale = True
         return self.decide(now)
 
-    def receive_news(self, now: float, news: Sequence[MemberNews]) -> list[Effect]:
+    def receive_members(self, now: float, messages: Sequence[MemberMessage]) -> list[Effect]:
         """Handle what has arrived on the members' channel."""
-        acknowledged = [one for one in news if isinstance(one, FloorAcknowledged)]
+        acknowledged = [one for one in messages if isinstance(one, FloorAcknowledged)]
         self.acknowledged += tuple(acknowledged)
         # First the changes: the store accepts no decision that was made without them.
-        changes = [one for one in news if isinstance(one, MemberChanged)]
+        changes = [one for one in messages if isinstance(one, MemberChanged)]
         effects = self._receive_changes(now, changes) if changes else []
         awaited = self._awaited_member
         if acknowledged and (awaited is None or any(one.id == awaited for one in acknowledged)):
@@ -219,15 +219,15 @@ class Master:
         if verification != self._verification:
             self._verification, self._unverified_since_s = verification, now
 
-    def steps_done(self, now: float, job: Job, epoch: int) -> list[Effect]:
-        """Continue after the application's upgrade steps have succeeded."""
-        if epoch != self.epoch or not self.steps.succeed(job):
+    def hooks_done(self, now: float, job: Job, epoch: int) -> list[Effect]:
+        """Continue after the application's hooks have succeeded."""
+        if epoch != self.epoch or not self.hooks.succeed(job):
             return []
         return self.decide(now)
 
-    def steps_failed(self, now: float, job: Job, epoch: int, error: str) -> list[Effect]:
-        """Report a failed step; it is repeated after a pause."""
-        if epoch != self.epoch or not self.steps.fail(job, error):
+    def hooks_failed(self, now: float, job: Job, epoch: int, error: str) -> list[Effect]:
+        """Report a failed hook; it is repeated after a pause."""
+        if epoch != self.epoch or not self.hooks.fail(job, error):
             return []
         self._not_before_s = now + _PAUSE_S
         return [Emit(EventName.STEP_FAILED, error), *self.decide(now)]
@@ -381,7 +381,7 @@ class Master:
         self._apply_acknowledgements(self.snapshot)
         snapshot = self.snapshot
         now_ms, unreachable = self.store_now_ms(now), self.unreachable()
-        decision = next_decision(snapshot, now_ms, self._knowledge(snapshot)) or rollout_step(
+        decision = next_decision(snapshot, now_ms, self._knowledge(snapshot)) or rollout_decision(
             snapshot, now_ms, self._own_slots, unreachable, self.failed()
         )
         trusted_s = self._unverified_since_s + self.quarantine_s
@@ -396,7 +396,7 @@ class Master:
         exclusion = next_exclusion(snapshot, now_ms, self._since_ms)
         if exclusion is not None:
             return self._call(replace(exclusion, token=self._token, epoch=self.epoch))
-        return self.steps.reconcile(snapshot, now_ms, self.epoch, self._token) + self._wait(
+        return self.hooks.reconcile(snapshot, now_ms, self.epoch, self._token) + self._wait(
             now, snapshot
         )
 
@@ -461,8 +461,8 @@ class Master:
     def _knowledge(self, snapshot: Snapshot) -> MasterKnowledge:
         return MasterKnowledge(
             self._durable,
-            bool(due_steps(snapshot)),
-            self.steps.finished,
+            bool(due_hooks(snapshot)),
+            self.hooks.finished,
             data_read=self.conversion.has_current_counters(snapshot),
             audited=self.conversion.scanned_collections(snapshot),
             data_durable=self.conversion.is_durable(snapshot),

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.schemes import PEP440
-from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 
 
@@ -31,8 +31,8 @@ class NodeConfig(Struct, frozen=True):
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # Collections that the program can convert, each with the formats that it reads and writes.
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
-    # Versions for which the program has registered steps, by phase.
-    steps: Mapping[StepPhase, frozenset[Version]] = msgspec.field(default_factory=dict)
+    # Versions for which the program has registered hooks, by phase.
+    steps: Mapping[HookPhase, frozenset[Version]] = msgspec.field(default_factory=dict)
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
     prepares: bool = False  # whether there is a prepare step
@@ -53,8 +53,8 @@ class NodeConfig(Struct, frozen=True):
         return round((self.lease_s * 1.02 + self.lease_margin_s) * 1000)
 
     @property
-    def steps_announced(self) -> Mapping[str, tuple[Version, ...]]:
-        """Versions with upgrade steps, by phase, in the form that other members receive."""
+    def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
+        """Versions with hooks, by phase, in the form that other members receive."""
         return {str(phase): tuple(sorted(found)) for phase, found in self.steps.items() if found}
 
     @property

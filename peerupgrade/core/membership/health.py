@@ -263,7 +263,7 @@ class Prober:
     def _report_change(self, now: float) -> list[Effect]:
         known, health = self.membership.health, self._current_health(now)
         assert known is not None
-        if health.state is known.state and not self._has_news(now, known, health):
+        if health.state is known.state and not self._is_worth_reporting(now, known, health):
             return []
         self.membership.health, self._reported_s = health, now
         effects: list[Effect] = []
@@ -271,7 +271,7 @@ class Prober:
             effects.append(Emit(_EVENTS[health.state], health.note))
         return [*effects, *self.membership.request_next(now)]
 
-    def _has_news(self, now: float, known: Health, health: Health) -> bool:
+    def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
         """True if a change within the same state is worth a report now."""
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:

@@ -51,7 +51,7 @@ class NodeFacts(Struct, frozen=True):
         health: of the program; None: it is not monitored.
         preparation: the latest of this start, for a rollout.
         epoch: the highest epoch that the node knows.
-        operation: since when it has its record on disk, and operates at the version.
+        switch: since when it has its record on disk, and operates at the version.
         now_s: the node's clock.
     """
 
@@ -63,7 +63,7 @@ class NodeFacts(Struct, frozen=True):
     health: Health | None
     preparation: TurnProgress | None
     epoch: int
-    operation: OperatingState
+    switch: OperatingState
     now_s: float
 
 
@@ -283,7 +283,7 @@ class Registration:
                 due,
                 operating=facts.operating,
                 operating_revision=saved.revision,
-                delays_ms=facts.operation.delays_ms(facts.now_s),
+                delays_ms=facts.switch.delays_ms(facts.now_s),
                 failure="",
             )
         return due

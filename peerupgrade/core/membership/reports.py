@@ -102,7 +102,7 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
         "zone": config.zone,
         "labels": config.labels,
         "collections": config.collections,
-        "steps": config.steps_announced,
+        "steps": config.hooks_announced,
         "lowest_level": config.lowest_level,
         "highest_level": config.highest_level,
         "release": config.release,

@@ -25,9 +25,9 @@ from peerupgrade.core.membership.announcement import (
     only_announces_raise,
 )
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.membership.events import record_events
 from peerupgrade.core.membership.lease import Lease
 from peerupgrade.core.membership.persistence import Persistence
+from peerupgrade.core.membership.record_events import record_events
 from peerupgrade.core.membership.registration import (
     NodeFacts,
     Registration,
@@ -130,7 +130,7 @@ class Membership:
     now_s: float = 0.0  # of the input being handled
     state_since_s: float = 0.0
     lease: Lease = field(init=False)
-    operation: OperatingState = field(default_factory=OperatingState)
+    switch: OperatingState = field(default_factory=OperatingState)
     registration: Registration = field(default_factory=Registration)
     announcement: Announcement = NO_ANNOUNCEMENT
     _stale: bool = True  # whether `view` must be read again
@@ -147,9 +147,9 @@ class Membership:
         """Return a copy that continues independently."""
         clone = copy(self)
         clone.rng, clone.timers = rng, timers
-        clone.lease, clone.operation, clone.disk = (
+        clone.lease, clone.switch, clone.disk = (
             copy(self.lease),
-            copy(self.operation),
+            copy(self.switch),
             copy(self.disk),
         )
         clone.registration = copy(self.registration)
@@ -167,12 +167,12 @@ class Membership:
     @property
     def operating(self) -> Version | None:
         """The version that this node operates at; None while it does not operate."""
-        return self.operation.version
+        return self.switch.version
 
     @property
     def provisional(self) -> Version | None:
         """The version whose provisional behaviour is on as well, during a probation."""
-        return self.operation.provisional
+        return self.switch.provisional
 
     @property
     def registered(self) -> bool:
@@ -224,7 +224,7 @@ class Membership:
         reboot, needs the program to have ended.
         """
         progress, known = self.disk.newest.turn_progress, self.persisted_state.record
-        is_told = self.operation.switching is None and not self.operation.failures
+        is_told = self.switch.switching is None and not self.switch.failures
         if self.state is not NodeState.AWAY or not self.is_in_upgrade or not is_told:
             return False
         if progress is None or progress.task not in ("", TurnStep.RESTART):
@@ -232,8 +232,8 @@ class Membership:
         newest = self.newest_record
         if known is None or newest is None:
             return False
-        if self.operation.has_operated:  # the raise that the program was told of
-            return newest.raised_revision == self.operation.raised_revision  # mutant: R42
+        if self.switch.has_operated:  # the raise that the program was told of
+            return newest.raised_revision == self.switch.raised_revision  # mutant: R42
         return known.acting == newest.acting  # an earlier agent has told it, and this one checks
 
     @property
@@ -301,7 +301,7 @@ class Membership:
             self.config.id,
             self.incarnation,
             record.generation,
-            self.operation.raised_revision if switching else record.raised_revision,
+            self.switch.raised_revision if switching else record.raised_revision,
         )
 
     def accepts_record(self, record: ClusterRecord) -> bool:
@@ -382,7 +382,7 @@ class Membership:
         self.registration.request_admission()
         if self.state is NodeState.REFUSED:
             self.state, self.refusal = NodeState.SUSPENDED, None
-        operates = bool(self.operating or self.operation.switching)
+        operates = bool(self.operating or self.switch.switching)
         reason = reason_to_stop(
             self.config,
             self.persisted_state.record,
@@ -392,7 +392,7 @@ class Membership:
         if not reason:
             return self.request_next(now)
         # mutant: R20e
-        self.operation.switching = None  # its callbacks belong to the previous software
+        self.switch.switching = None  # its callbacks belong to the previous software
         return self._suspend(NodeState.SUSPENDED, reason) + self.request_next(now)
 
     def details_changed(self, now: float, found: DetailsChanged) -> list[Effect]:
@@ -498,11 +498,11 @@ class Membership:
             self.persisted_state,
             self.operating,
             self._is_draining,
-            self.failure or self.operation.running or self.contracted,
+            self.failure or self.switch.running or self.contracted,
             self.health,
             self.preparation,
             self.epoch_seen,
-            self.operation,
+            self.switch,
             self.now_s,
         )
 
@@ -512,7 +512,7 @@ class Membership:
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
         may_be_on = (None, probation.version if probation is not None else None)
-        return self.operation.draining or self.provisional not in may_be_on  # mutant: R37 disk
+        return self.switch.draining or self.provisional not in may_be_on  # mutant: R37 disk
 
     # --- replies ----------------------------------------------------------------------------------
 
@@ -620,7 +620,7 @@ class Membership:
         if not is_new:
             return effects
         if self.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program
-            self.operation.switching = None
+            self.switch.switching = None
         effects.append(
             Emit(EventName.ADMITTED, f"incarnation {reply.incarnation}, {reply.membership}")
         )
@@ -670,7 +670,7 @@ class Membership:
         if reply.rule in _NOT_OF_THIS_STORE:
             self.registration.registered = False  # R24: it is not a member of this store
         # A node that has operated waits for admission. Any other node ends with an error.
-        patient = self.operation.has_operated or self.registration.admit_again
+        patient = self.switch.has_operated or self.registration.admit_again
         state = NodeState.SUSPENDED if patient else NodeState.REFUSED
         announced = self.rule == reply.rule
         effects = self._suspend(state, rule_text(reply.rule), reply.rule)
@@ -782,7 +782,7 @@ class Membership:
         record = self.persisted_state.record
         if not self._may_operate or record is None or record.acting is None:  # mutant: R20
             return []
-        if self.operation.switching is not None or self.saving:
+        if self.switch.switching is not None or self.saving:
             return []
         if self.registration.admit_again and self.operating is None:  # mutant: R20f
             return []  # R20: it must be admitted first
@@ -790,24 +790,24 @@ class Membership:
         if reason:
             return self._suspend(NodeState.SUSPENDED, reason)
         if self.operating != record.acting:
-            return [self.operation.begin_switch(self.now_s, record.acting)]
+            return [self.switch.begin_switch(self.now_s, record.acting)]
         probation = record.probation
-        return self.operation.behave(probation.version if probation is not None else None)
+        return self.switch.behave(probation.version if probation is not None else None)
 
     def _prepare_unconfirmed(self) -> list[Effect]:
         """Run the callbacks for the last known version, if the program may run unconfirmed."""
-        record, is_switching = self.persisted_state.record, self.operation.switching is not None
+        record, is_switching = self.persisted_state.record, self.switch.switching is not None
         if self.store_failed_s is None or is_switching or self._runs_unconfirmed:
             return []
         if not self._may_run_unconfirmed or record is None or record.acting is None:
             return []
-        return [self.operation.begin_switch(self.now_s, record.acting)]
+        return [self.switch.begin_switch(self.now_s, record.acting)]
 
     def switched(self, now: float, attempt: int) -> list[Effect]:
         """Operate at the new version, because all callbacks have succeeded."""
-        if not self.operation.is_current(attempt):
+        if not self.switch.is_current(attempt):
             return []
-        version, self.failure = self.operation.end_switch(), ""
+        version, self.failure = self.switch.end_switch(), ""
         if self._may_run_unconfirmed and not self.registration.registered:
             self._runs_unconfirmed, self.reason = True, _UNCONFIRMED
             return [Emit(EventName.UNCONFIRMED, _UNCONFIRMED)]
@@ -818,15 +818,15 @@ class Membership:
             return self._adopt_acting_version()  # the acting version has changed in the meantime
         self.state, self.reason, self.rule = NodeState.OPERATING, "", ""
         self.refusal = None
-        effects = self.operation.operate(now, version, record.raised_revision)
+        effects = self.switch.operate(now, version, record.raised_revision)
         return effects + self._adopt_acting_version() + self.request_next(now)
 
     def switch_failed(self, now: float, attempt: int, error: str) -> list[Effect]:
         """Keep the previous version, report the failure and schedule another attempt."""
-        if not self.operation.is_current(attempt):
+        if not self.switch.is_current(attempt):
             return []
         self.failure = error
-        retry = self.timers.set(Timer.RETRY_SWITCH, now + self.operation.fail_switch())
+        retry = self.timers.set(Timer.RETRY_SWITCH, now + self.switch.fail_switch())
         return [retry, Emit(EventName.CALLBACK_FAILED, error), *self.request_next(now)]
 
     def retry_switch(self, now: float) -> list[Effect]:
@@ -837,13 +837,13 @@ class Membership:
 
     def drained(self, now: float, attempt: int) -> list[Effect]:
         """Confirm the new version, because all operations of the previous one have ended (R15)."""
-        return self.request_next(now) if self.operation.end_drain(attempt) else []
+        return self.request_next(now) if self.switch.end_drain(attempt) else []
 
     def still_running(self, now: float, attempt: int, operation: str) -> list[Effect]:
         """Report the operation that keeps this node from confirming the new version."""
-        if attempt != self.operation.attempt or not self.operation.draining:
+        if attempt != self.switch.attempt or not self.switch.draining:
             return []
-        self.operation.running = STILL_RUNNING + operation
+        self.switch.running = STILL_RUNNING + operation
         return self.request_next(now)
 
     def contracted_early(self, now: float, revision: str) -> list[Effect]:
@@ -855,4 +855,4 @@ class Membership:
         if state is not self.state:
             self.state_since_s = self.now_s
         self.state, self.reason, self.rule = state, reason, rule
-        return self.operation.stop(reason)
+        return self.switch.stop(reason)

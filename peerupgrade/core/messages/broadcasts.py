@@ -82,10 +82,10 @@ class Subscribed(Struct, frozen=True):
 
 
 # On the members' channel, to which only the master subscribes.
-MemberNews: TypeAlias = MemberChanged | FloorAcknowledged
+MemberMessage: TypeAlias = MemberChanged | FloorAcknowledged
 Broadcast: TypeAlias = (
     RecordChanged
-    | MemberNews
+    | MemberMessage
     | MasterHeartbeat
     | LockReleased
     | MemberExcluded

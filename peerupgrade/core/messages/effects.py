@@ -5,7 +5,7 @@ The input that reports the result of each effect:
     CallStore      -> StoreReplied          CallLock   -> LockReplied
     Persist        -> Persisted | PersistFailed
     Switch         -> Switched | SwitchFailed
-    Drain          -> Drained               RunSteps   -> StepsDone | StepsFailed
+    Drain          -> Drained               RunHooks   -> HooksDone | HooksFailed
     WatchMembers   -> BroadcastReceived(Subscribed)
     SetTimer       -> TimerFired            RunProbes  -> Probed
     MeasureChecks  -> ChecksMeasured
@@ -25,9 +25,9 @@ from peerupgrade.core.messages.locks import LockRequest
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.requests import Request, StoredRecord
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
-from peerupgrade.core.model.steps import Job
 from peerupgrade.core.model.versions import Behaviour, Version
 
 
@@ -136,8 +136,8 @@ class WatchMembers(Struct, frozen=True):
     on: bool
 
 
-class RunSteps(Struct, frozen=True):
-    """Run the application's upgrade steps of a job, in order, except those that have succeeded.
+class RunHooks(Struct, frozen=True):
+    """Run the application's hooks of a job, in order, except those that have succeeded.
 
     Runs that were started earlier are ended first. Saves carry `epoch` and `token`.
     """
@@ -147,8 +147,8 @@ class RunSteps(Struct, frozen=True):
     token: str
 
 
-class StopSteps(Struct, frozen=True):
-    """Interrupt the upgrade steps, because they are no longer due here. No result is reported."""
+class StopHooks(Struct, frozen=True):
+    """Interrupt the hooks, because they are no longer due here. No result is reported."""
 
 
 class ConvertRecords(Struct, frozen=True):
@@ -206,7 +206,7 @@ class SendPacket(Struct, frozen=True):
 class SendToMaster(Struct, frozen=True):
     """Send a message on the members' channel. It may be lost."""
 
-    news: FloorAcknowledged
+    message: FloorAcknowledged
 
 
 class Emit(Struct, frozen=True):
@@ -229,8 +229,8 @@ Effect: TypeAlias = (
     | Operate
     | Drain
     | WatchMembers
-    | RunSteps
-    | StopSteps
+    | RunHooks
+    | StopHooks
     | ConvertRecords
     | RunTurnStep
     | StopTurnStep

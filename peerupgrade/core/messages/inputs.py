@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews
+from peerupgrade.core.messages.broadcasts import Broadcast, MemberMessage
 from peerupgrade.core.messages.effects import (
     PersistedState,
     Requester,
@@ -20,7 +20,7 @@ from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Conversion
 from peerupgrade.core.model.checks import Sample
-from peerupgrade.core.model.steps import Job
+from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.versions import Version
 
 
@@ -93,10 +93,10 @@ class BroadcastReceived(Struct, frozen=True):
     on_members_channel: bool = False
 
 
-class MemberNewsReceived(Struct, frozen=True):
+class MemberMessagesReceived(Struct, frozen=True):
     """News of members have arrived together by publish/subscribe, in this order."""
 
-    news: tuple[MemberNews, ...]
+    messages: tuple[MemberMessage, ...]
 
 
 class PacketReceived(Struct, frozen=True):
@@ -111,15 +111,15 @@ class ContractedEarly(Struct, frozen=True):
     revision: str
 
 
-class StepsDone(Struct, frozen=True):
-    """All steps of a job have succeeded, and the store has recorded it."""
+class HooksDone(Struct, frozen=True):
+    """All hooks of a job have succeeded, and the store has recorded it."""
 
     job: Job
     epoch: int
 
 
-class StepsFailed(Struct, frozen=True):
-    """A step has failed."""
+class HooksFailed(Struct, frozen=True):
+    """A hook has failed."""
 
     job: Job
     epoch: int
@@ -249,10 +249,10 @@ Input: TypeAlias = (
     | StillRunning
     | ContractedEarly
     | BroadcastReceived
-    | MemberNewsReceived
+    | MemberMessagesReceived
     | PacketReceived
-    | StepsDone
-    | StepsFailed
+    | HooksDone
+    | HooksFailed
     | RecordsConverted
     | TurnStepEnded
     | TurnStepWaits

@@ -30,13 +30,13 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
     return snapshot.updated(members=members, members_revision=revision, slots=slots)
 
 
-def with_acknowledgements(snapshot: Snapshot, news: Sequence[FloorAcknowledged]) -> Snapshot:
+def with_acknowledgements(snapshot: Snapshot, messages: Sequence[FloorAcknowledged]) -> Snapshot:
     """Apply what members have acknowledged directly, as far as it concerns the current raise."""
     record = snapshot.record
-    if record is None or not record.is_raising or not news:
+    if record is None or not record.is_raising or not messages:
         return snapshot
     members, floor = dict(snapshot.members), (record.epoch, record.floor_revision)
-    for one in news:
+    for one in messages:
         known = members.get(one.id)
         if known is None or known.acknowledged_revision >= record.floor_revision:
             continue

@@ -1,6 +1,6 @@
 """Requests to the store.
 
-The store carries out each request as one atomic step. The adapters for Redis and for memory give
+The store carries out each request as one transaction. The adapters for Redis and for memory give
 the same replies. All times are milliseconds of the store's own clock.
 """
 
@@ -29,7 +29,7 @@ class ReadRecord(Struct, frozen=True):
 
 
 class ReadSnapshot(Struct, frozen=True):
-    """Read the whole state: record, members, exclusions, slots, collections and steps."""
+    """Read the whole state: record, members, exclusions, slots, collections and hooks."""
 
 
 class ReadMember(Struct, frozen=True):
@@ -289,14 +289,14 @@ class Commit(Struct, frozen=True):
 
 
 class SaveStep(Struct, frozen=True):
-    """Save the progress of one of the application's upgrade steps.
+    """Save the progress of one of the application's hooks.
 
     Attributes:
-        phase, version, name: identify the step.
-        checkpoint: JSON that only the step understands.
+        phase, version, name: identify the hook.
+        checkpoint: JSON that only the hook understands.
         done, total: its progress.
         number: grows with each save.
-        finished: whether the step has succeeded.
+        finished: whether the hook has succeeded.
         failure: why it failed.
     """
 

@@ -30,7 +30,7 @@ class EventName(Described):
     MASTER = "master", "This node has become master."
     LOST_MASTERSHIP = "lost mastership", "This node is no longer master."
     COMMITTED = "committed", "This node, as master, has changed the cluster record."
-    STEP_FAILED = "step failed", "A before step or migration of the program has failed."
+    STEP_FAILED = "step failed", "A `before` hook or migration of the program has failed."
     PARTITIONS_CHANGED = (
         "partitions changed",
         "Partitions of the shared data have another server process, which may lack records.",

@@ -71,7 +71,7 @@ class Member(Struct, frozen=True):
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # The collections that its program can convert, each with the formats that it knows.
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
-    # The versions for which its program has upgrade steps, by phase.
+    # The versions for which its program has hooks, by phase.
     steps: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     # Levels of the protocol that its release speaks; see `levels`.
     lowest_level: int = LOWEST_LEVEL

@@ -13,11 +13,11 @@ from __future__ import annotations
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze, Hold
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.schemes import PEP440
-from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.model.versions import Version
 
 
@@ -107,7 +107,7 @@ class ClusterRecord(Struct, frozen=True):
     master: str = ""
     acting: Version | None = None
     floor: Version | None = None  # admission floor; above `acting` during a raise
-    prepared: Version | None = None  # the version whose `before` steps have succeeded
+    prepared: Version | None = None  # the version whose `before` hooks have succeeded
     data: Version | None = None
     lowest: Version | None = None  # the highest "lowest supported" of the members
     floor_revision: int = 0
@@ -130,7 +130,7 @@ class ClusterRecord(Struct, frozen=True):
     identity: str = ""  # the server process on which this record was last verified
     # Id of that verification; members that missed it must confirm their membership.
     verification: int = 0
-    # Phase and version of the members' upgrade steps for this raise, until its data is converted.
+    # Phase and version of the members' hooks for this raise, until its data is converted.
     announced_steps: tuple[tuple[str, Version], ...] = ()
     scheme: str = PEP440.text  # R35: the version scheme of all members; see `Scheme.text`
     level: int = LOWEST_LEVEL  # R36: of the protocol; see `levels`
@@ -264,23 +264,23 @@ class ClusterRecord(Struct, frozen=True):
 
     @property
     def job(self) -> Job | None:
-        """The upgrade steps that are due now, if there are any; see `is_job_paused`."""
+        """The hooks that are due now, if there are any; see `is_job_paused`."""
         if self.acting is None:
             return None
         # mutant: R37 steps
         if self.is_raising and self.prepared != self.floor and not self.awaits_probation:
             assert self.floor is not None
-            return Job(StepPhase.BEFORE, self.acting, self.floor)
+            return Job(HookPhase.BEFORE, self.acting, self.floor)
         if self.is_settled and self.data != self.acting:
             assert self.data is not None
-            return Job(StepPhase.MIGRATION, self.data, self.acting)
+            return Job(HookPhase.MIGRATION, self.data, self.acting)
         return None
 
     @property
     def is_job_paused(self) -> bool:
         """True while migrations are paused, together with the conversion."""
         job = self.job
-        return job is not None and job.phase is StepPhase.MIGRATION and self.pause is not None
+        return job is not None and job.phase is HookPhase.MIGRATION and self.pause is not None
 
 
 def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:

@@ -83,7 +83,7 @@ class Rule(Described):
         "installed_below_target",
         "A member has a version that is older still.",
     )
-    STEP_HAS_RUN = "step_has_run", "Steps of the program have run that cannot be undone."
+    STEP_HAS_RUN = "step_has_run", "Hooks of the program have run that cannot be undone."
     NO_HOLD = "no_hold", "No hold is set."
     NO_FREEZE = "no_freeze", "There is no such freeze."
     PERIOD_OVER = "period_over", "The period has ended already."
@@ -93,10 +93,10 @@ class Rule(Described):
     # Mastership
     NOT_MASTER = "not_master", "Another node is the master."
     FENCED = "fenced", "A newer master has taken over."
-    # Upgrade steps of the application
-    STEP_NOT_DUE = "step_not_due", "The step of the program is not due."
-    STEP_FINISHED = "step_finished", "The step of the program has succeeded already."
-    LATE = "late", "A later run of the step has saved its own progress."
+    # Hooks of the application
+    STEP_NOT_DUE = "step_not_due", "The hook of the program is not due."
+    STEP_FINISHED = "step_finished", "The hook of the program has succeeded already."
+    LATE = "late", "A later run of the hook has saved its own progress."
     # Shared data
     NO_CODECS = "no_codecs", "The program of the node cannot read these records."
     # Rollouts

@@ -1,4 +1,4 @@
-"""Upgrade steps and conversions that a planned upgrade would run."""
+"""Hooks and conversions that a planned upgrade would run."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from collections import defaultdict
 
 from msgspec import Struct
 
-from peerupgrade.core.data.progress import CollectionProgress, conversion_progress_to, step_versions
+from peerupgrade.core.data.progress import CollectionProgress, conversion_progress_to, hook_versions
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot, members_by_name
-from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.request import PlanRequest
 
 _LAG_MS = 1000  # by which the master's estimate of the store's clock may be behind
 
 
-class PlannedSteps(Struct, frozen=True):
-    """Upgrade steps that would run, and the members that have them."""
+class PlannedHooks(Struct, frozen=True):
+    """Hooks that would run, and the members that have them."""
 
-    phase: StepPhase
+    phase: HookPhase
     version: Version
     members: tuple[str, ...]
 
@@ -40,25 +40,25 @@ class PlannedConversion(Struct, frozen=True):
     rehearsal: Rehearsal | None
 
 
-def planned_steps(snapshot: Snapshot, version: Version) -> tuple[PlannedSteps, ...]:
-    """Return the announced upgrade steps that would run."""
+def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
+    """Return the announced hooks that would run."""
     record = snapshot.record
     if record is None or record.acting is None:
         return ()
     assert record.prepared is not None
     assert record.data is not None
     jobs = (
-        Job(StepPhase.BEFORE, max(record.acting, record.prepared), version),
-        Job(StepPhase.MIGRATION, record.data, version),
+        Job(HookPhase.BEFORE, max(record.acting, record.prepared), version),
+        Job(HookPhase.MIGRATION, record.data, version),
     )
     found = []
     for job in jobs:
         names = defaultdict[Version, list[str]](list)
         for member in members_by_name(snapshot):
-            for of in step_versions(member, job.phase):
+            for of in hook_versions(member, job.phase):
                 names[of].append(member.id)
         due = sorted(of for of in names if job.covers(job.phase, of))
-        found += [PlannedSteps(job.phase, of, tuple(names[of])) for of in due]
+        found += [PlannedHooks(job.phase, of, tuple(names[of])) for of in due]
     return tuple(found)
 
 

@@ -5,7 +5,7 @@ those that `blockers` would find once the upgrade had begun, except those that t
 removes, and the answer that `admission` would give to the upgraded nodes. So the plan agrees with
 what happens later.
 
-The upgrade steps and formats of a new version are unknown until one member has it installed.
+The hooks and formats of a new version are unknown until one member has it installed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from peerupgrade.core.planning import expected_blockers as blockers
 from peerupgrade.core.planning.capacity import PlannedNode, Zone
 from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.forecast import Batch, forecast_rollout
-from peerupgrade.core.planning.migrations import PlannedConversion, PlannedSteps
+from peerupgrade.core.planning.migrations import PlannedConversion, PlannedHooks
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import hold_ended
@@ -51,7 +51,7 @@ class Plan(Struct, frozen=True):
         skipped: members that would be left out.
         zones: by name.
         hold: the current hold.
-        steps: upgrade steps that would run, as far as members have announced them.
+        steps: hooks that would run, as far as members have announced them.
         conversions: collections that have records.
         current_blockers: what blocks the upgrade in progress.
         blockers: what would block the planned one.
@@ -73,7 +73,7 @@ class Plan(Struct, frozen=True):
     skipped: tuple[str, ...]
     zones: tuple[Zone, ...]
     hold: Hold | None
-    steps: tuple[PlannedSteps, ...]
+    steps: tuple[PlannedHooks, ...]
     conversions: tuple[PlannedConversion, ...]
     current_blockers: tuple[Blocker, ...]
     blockers: tuple[Blocker, ...]
@@ -140,7 +140,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         skipped=tuple(node.member.id for node in lacking if node.member.id in skip),
         zones=capacity.zone_summaries(nodes, groups, budget),
         hold=record.hold if record and not hold_ended(record, snapshot.now_ms) else None,
-        steps=migrations.planned_steps(snapshot, version),
+        steps=migrations.planned_hooks(snapshot, version),
         conversions=migrations.planned_conversions(snapshot, request),
         current_blockers=tuple(request.current_blockers),
         blockers=blockers.plan_blockers(snapshot, request, own, rollout),

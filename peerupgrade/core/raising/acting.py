@@ -6,7 +6,7 @@ begins, so the next master can continue at any point.
     floor      admission floor := target; older nodes are no longer admitted, and every
                member acknowledges it
     probation  if the rollout asks for one; see `probation`
-    before     the application's steps before the raise have succeeded
+    before     the application's hooks before the raise have succeeded
     raised     acting := target; every member switches
     settled    every serving member has confirmed
     audited    the replicas have all converted data
@@ -27,12 +27,12 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.data.progress import with_announced_steps
+from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.steps import Job
 from peerupgrade.core.raising.blockers import (
     conversion_blockers,
     forming_blockers,
@@ -77,7 +77,7 @@ class DecisionKind(Described):
         "probation withdrawn",
         "Every node ends the provisional behaviour, for example because the rollout was paused.",
     )
-    PREPARED = "before", "The before steps of the program have succeeded."
+    PREPARED = "before", "The `before` hooks of the program have succeeded."
     RAISED = "raised", "The acting version has risen."
     SETTLED = "settled", "Every member operates at the acting version."
     AUDITED = "audited", "A scan has found no older record, and the replicas have all writes."
@@ -93,7 +93,7 @@ class DecisionKind(Described):
     )
     REPARTITION_REPEATED = (
         "repartition repeated",
-        "The replicas had not confirmed a step of a repartition.",
+        "The replicas had not confirmed a phase of a repartition.",
     )
     WRITES_CLOSED = (
         "writes closed",
@@ -138,8 +138,8 @@ class MasterKnowledge(Struct, frozen=True):
 
     Attributes:
         durable: the replicas have confirmed everything written so far.
-        steps: the application has upgrade steps that must succeed first.
-        steps_done: the steps that have succeeded in this mastership.
+        hooks: the application has hooks that must succeed first.
+        hooks_done: the hooks that have succeeded in this mastership.
         data_read: the snapshot's counters of shared data were read after all members had settled.
         audited: collections in which a complete scan since then has found no older record.
         data_durable: the replicas have everything that was written until the end of these scans.
@@ -147,8 +147,8 @@ class MasterKnowledge(Struct, frozen=True):
     """
 
     durable: bool = True
-    steps: bool = False
-    steps_done: Job | None = None
+    hooks: bool = False
+    hooks_done: Job | None = None
     data_read: bool = True
     audited: frozenset[str] = frozenset()
     data_durable: bool = False
@@ -192,7 +192,7 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
     first = lowest_installed(snapshot)
     if first is None or forming_blockers(snapshot, now_ms):
         return None
-    # Nobody operates yet, so the level need not rise step by step.
+    # Nobody operates yet, so the level need not rise one by one.
     level = min(member.highest_level for member in snapshot.members.values())  # mutant: R36 form
     data = min([first, *stored_formats(snapshot)])
     formed = replace(record, acting=first, floor=first, prepared=first, data=data, level=level)
@@ -204,7 +204,7 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
 def _continue_downgrade(
     snapshot: Snapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Take the next step of a requested downgrade, or refuse it."""
+    """Begin the next phase of a requested downgrade, or refuse it."""
     assert record.downgrade is not None
     target = record.downgrade.version
     refused = replace(record, downgrade=None)
@@ -229,7 +229,7 @@ def _continue_downgrade(
 def _continue_repartition(
     snapshot: Snapshot, record: ClusterRecord, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Take the next step towards another number of partitions (R39)."""
+    """Begin the next phase towards another number of partitions (R39)."""
     if record.is_moving:
         if not knowledge.moved:  # mutant: R39 complete
             return None
@@ -281,7 +281,7 @@ def _begin_raise(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Deci
         return None
     if is_raise_blocked(snapshot, now_ms):
         return None
-    floor = with_announced_steps(replace(record, floor=target), snapshot)
+    floor = with_announced_hooks(replace(record, floor=target), snapshot)
     return Decision(DecisionKind.FLOOR, floor, _inputs(snapshot))  # mutant: R27b
 
 
@@ -311,11 +311,11 @@ def _continue_raise(
         )
     if record.awaits_probation:
         return _continue_probation(snapshot, record, now_ms)
-    if record.job is not None and knowledge.steps:  # mutant: step first
-        if knowledge.steps_done != record.job:
+    if record.job is not None and knowledge.hooks:  # mutant: step first
+        if knowledge.hooks_done != record.job:
             return None
         return Decision(DecisionKind.PREPARED, replace(record, prepared=target))
-    record = with_announced_steps(record, snapshot)  # members may have joined since
+    record = with_announced_hooks(record, snapshot)  # members may have joined since
     raised = replace(record, acting=target, prepared=target, probation=None)
     return Decision(
         DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
@@ -356,7 +356,7 @@ def _after_raise(
         # The commit need not check this again (R2): the number of older records only falls (R8).
         if not knowledge.data_read or conversion_blockers(snapshot, now_ms, knowledge.audited):
             return None
-        if knowledge.steps and knowledge.steps_done != record.job:
+        if knowledge.hooks and knowledge.hooks_done != record.job:
             return None
         # mutant: R18
         if not knowledge.durable or (snapshot.collections and not knowledge.data_durable):

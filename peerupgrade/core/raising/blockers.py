@@ -16,10 +16,10 @@ from collections.abc import Set as AbstractSet
 
 from peerupgrade.core.data.progress import (
     conversion_progress,
-    due_steps,
+    due_hooks,
     format_version,
-    members_with_steps,
-    step_progress,
+    hook_progress,
+    members_with_hooks,
 )
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import (
@@ -204,7 +204,7 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
     if not record.is_settled or record.data == record.acting:
         return []
     pending = [data.data_version_pending(record)]
-    if step_blockers(snapshot, now_ms):  # these may take days, and the final scans take a moment
+    if hook_blockers(snapshot, now_ms):  # these may take days, and the final scans take a moment
         return conversion_blockers(snapshot, now_ms, snapshot.collections.keys()) or pending
     return conversion_blockers(snapshot, now_ms) or pending
 
@@ -239,7 +239,7 @@ def conversion_blockers(
 
 
 def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return what the next step of a repartition waits for (R39)."""
+    """Return what the next phase of a repartition waits for (R39)."""
     record = snapshot.record
     change = record.repartition if record is not None else None
     if record is None or change is None:
@@ -256,19 +256,19 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
     ]
 
 
-def step_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return the application's upgrade steps that are due and have not succeeded."""
-    record, begun = snapshot.record, step_progress(snapshot, now_ms)
+def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
+    """Return the application's hooks that are due and have not succeeded."""
+    record, begun = snapshot.record, hook_progress(snapshot, now_ms)
     if record is None or record.job is None:
         return []
-    wanted = due_steps(snapshot)
-    able = members_with_steps(snapshot, wanted)
-    found = [data.step_pending(step, record, able) for step in begun if not step.state.finished]
+    wanted = due_hooks(snapshot)
+    able = members_with_hooks(snapshot, wanted)
+    found = [data.hook_pending(hook, record, able) for hook in begun if not hook.state.finished]
     found += [
-        data.steps_not_begun(record.job.phase, version, record, able)
-        for version in sorted(wanted - {step.state.version for step in begun})
+        data.hooks_not_begun(record.job.phase, version, record, able)
+        for version in sorted(wanted - {hook.state.version for hook in begun})
     ]
-    return data.steps_paused(found, record) if record.is_job_paused else found
+    return data.hooks_paused(found, record) if record.is_job_paused else found
 
 
 def hold_ended(record: ClusterRecord, now_ms: int) -> bool:
@@ -384,11 +384,11 @@ def all_blockers(
     is_changing = record.upgrade is not None or record.is_raising or not record.is_settled
     differ = lowest_installed(snapshot) != highest_installed(snapshot)
     unfinished = versions or differ or is_changing
-    steps = step_blockers(snapshot, now_ms)
+    hooks = hook_blockers(snapshot, now_ms)
     if record.is_settled and record.data == record.acting:  # else the conversion waits for them
-        steps += repartition_blockers(snapshot) or partition_blockers(snapshot)
+        hooks += repartition_blockers(snapshot) or partition_blockers(snapshot)
     if not unfinished and record.hold is None:
         # A member that joined after the raise had settled may not have confirmed yet.
         others = settle_blockers(snapshot) + program_blockers(snapshot)
-        return steps + _data_blockers(snapshot, record, now_ms) + others
-    return versions + raise_blockers(snapshot, now_ms) + withdrawal_blockers(snapshot) + steps
+        return hooks + _data_blockers(snapshot, record, now_ms) + others
+    return versions + raise_blockers(snapshot, now_ms) + withdrawal_blockers(snapshot) + hooks

@@ -2,7 +2,7 @@
 
 Theory of operation: the acting version never falls by accident. A downgrade is requested by an
 operator and committed separately. It is safe only if nothing is left of the newer version that the
-older one could not handle: no record in a newer format, no completed upgrade step of the newer
+older one could not handle: no record in a newer format, no completed hook of the newer
 version, and no member that does not support the older one. So it starts from a settled cluster in
 which nothing else is in progress. Like a raise, it takes two commits:
 
@@ -25,16 +25,16 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.data.progress import format_version, step_versions
+from peerupgrade.core.data.progress import format_version, hook_versions
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.names import join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import settle_blockers
 from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
@@ -80,7 +80,7 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
         *_activity_obstacles(snapshot, record),
         *_member_obstacles(snapshot, target),
         *_record_obstacles(snapshot, target),
-        *_step_obstacles(snapshot, record.acting, target),
+        *_hook_obstacles(snapshot, record.acting, target),
     ]
 
 
@@ -146,18 +146,18 @@ def _record_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]
                 )
 
 
-def _step_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
-    """Find upgrade steps that have run or may run soon. They cannot be undone."""
-    found = {(step.phase, step.version) for step in snapshot.steps.values()}
+def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
+    """Find hooks that have run or may run soon. They cannot be undone."""
+    found = {(hook.phase, hook.version) for hook in snapshot.steps.values()}
     for member in snapshot.members.values():
         found |= {
-            (str(phase), version) for phase in StepPhase for version in step_versions(member, phase)
+            (str(phase), version) for phase in HookPhase for version in hook_versions(member, phase)
         }
-    for phase, version in sorted(found, key=lambda step: (step[1], step[0])):
+    for phase, version in sorted(found, key=lambda hook: (hook[1], hook[0])):
         if target < version <= acting:
             yield Obstacle(
                 Rule.STEP_HAS_RUN,
-                f"the {phase} steps for {version} have run, and cannot be undone",
+                f"the {phase} hooks for {version} have run, and cannot be undone",
                 f"upgrade to a version that fixes {version} instead",
             )
 

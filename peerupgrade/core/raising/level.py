@@ -32,8 +32,9 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
 def next_level(snapshot: Snapshot) -> int | None:
     """Return the next level if every member speaks it; None if the level stays (R36).
 
-    It rises by one at a time, and only while no upgrade is in progress. Before the next step, every
-    member must have the previous level on disk, so the levels in use never differ by more than one.
+    It rises by one at a time, and only while no upgrade is in progress. Before it rises again,
+    every member must have the previous level on disk, so the levels in use never differ by more
+    than one.
     """
     record = snapshot.record
     if record is None or not _is_idle(record):

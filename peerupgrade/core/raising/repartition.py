@@ -1,20 +1,20 @@
 """Changes of the number of partitions of the shared data, while programs use it (R39).
 
-Theory of operation: a change has four steps, each a commit of the master.
+Theory of operation: a change has four phases, each a commit of the master.
 
 1. It is *announced*. Once every serving member has acknowledged that, all nodes look for a record
    in the new layout first, and then in the old one.
 2. Writes are *closed*: the record has an odd `layout`, and no store accepts writes under another
-   number than its own. The next step waits until all partitions of the old layout know that, and
+   number than its own. The next phase waits until all partitions of the old layout know that, and
    their replicas have all earlier writes. That takes a moment, in which writes wait.
 3. Records are *moved*. Writes go to the new layout only. The old one never changes again, so each
    record can be copied at any time: the new partition ignores a copy if it knows the key. Once a
    copy is durable, the old record is removed.
 4. The old layout is empty, and the change *ends*.
 
-There is no way back after the second step, so a store that has lost one of the later steps repeats
-it, with the same numbers. Layouts have different keys, so nothing of an earlier change is in the
-way. Conversions wait for the end, because records could pass them.
+There is no way back after the second phase, so a store that has lost one of the later phases
+repeats it, with the same numbers. Layouts have different keys, so nothing of an earlier change is
+in the way. Conversions wait for the end, because records could pass them.
 """
 
 from __future__ import annotations

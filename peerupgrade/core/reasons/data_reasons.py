@@ -1,4 +1,4 @@
-"""Reasons about shared data and about upgrade steps of the application."""
+"""Reasons about shared data and about hooks of the application."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from peerupgrade.core.data.progress import CollectionProgress, StepProgress
+from peerupgrade.core.data.progress import CollectionProgress, HookProgress
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
-from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait
 
 
 class DataCode(Code):
-    """Kinds of reasons about shared data and upgrade steps."""
+    """Kinds of reasons about shared data and hooks."""
 
     CONVERTING = "converting", "Records are being converted.", "Wait.", Trait.IN_PROGRESS
     PARKED = (
@@ -32,7 +32,7 @@ class DataCode(Code):
     )
     BEFORE_STEP = (
         "before_step",
-        "A step that must run before the raise is not finished.",
+        "A hook that must run before the raise is not finished.",
         "Wait, or fix its error.",
     )
     MIGRATION = "migration", "A migration is not finished.", "Wait, or fix its error."
@@ -189,17 +189,17 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
     return found
 
 
-def step_pending(step: StepProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
-    """An upgrade step has not succeeded yet.
+def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
+    """A hook has not succeeded yet.
 
     Args:
-        step: its progress.
+        hook: its progress.
         record: the cluster record.
         able: names of the members that can run it.
     """
-    state, code, kind = step.state, DataCode.MIGRATION, "migration"
-    if state.phase == StepPhase.BEFORE:
-        code, kind = DataCode.BEFORE_STEP, "step"
+    state, code, kind = hook.state, DataCode.MIGRATION, "migration"
+    if state.phase == HookPhase.BEFORE:
+        code, kind = DataCode.BEFORE_STEP, "hook"
     evidence = f"{kind} {state.name!r} for {state.version}"
     remedy = _runners_text(able, state.version)
     if record.master in able:
@@ -209,9 +209,9 @@ def step_pending(step: StepProgress, record: ClusterRecord, able: Collection[str
     if state.failure:
         evidence += f" failed: {state.failure}"
     elif state.total:
-        evidence += f": {_bar(step.share)} {state.done} of {state.total} done"
-        if step.remaining_s is not None:
-            evidence += f", about {step.remaining_s:.0f} s left"
+        evidence += f": {_bar(hook.share)} {state.done} of {state.total} done"
+        if hook.remaining_s is not None:
+            evidence += f", about {hook.remaining_s:.0f} s left"
     else:
         evidence += " is running"
     checkpoint = msgspec.json.decode(state.checkpoint)
@@ -221,29 +221,29 @@ def step_pending(step: StepProgress, record: ClusterRecord, able: Collection[str
     return Blocker(code, subject, state.started_at_ms, evidence, remedy, runs)
 
 
-def steps_not_begun(
-    phase: StepPhase, version: Version, record: ClusterRecord, able: Collection[str]
+def hooks_not_begun(
+    phase: HookPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
-    """No step of a version has begun; `able`: names of the members that can run them."""
+    """No hook of a version has begun; `able`: names of the members that can run them."""
     code, evidence = DataCode.MIGRATION, f"the migrations of {version} have not begun"
-    if phase is StepPhase.BEFORE:
-        code, evidence = DataCode.BEFORE_STEP, f"the steps before {version} have not begun"
+    if phase is HookPhase.BEFORE:
+        code, evidence = DataCode.BEFORE_STEP, f"the hooks before {version} have not begun"
     action = _runners_text(able, version)
     return Blocker(code, str(version), record.floor_at_ms, evidence, action, is_passing=bool(able))
 
 
 def _runners_text(able: Collection[str], version: Version) -> str:
     if not able:
-        return f"start a program that registers the steps of {version}"
+        return f"start a program that registers the hooks of {version}"
     return f"wait: they run where they are registered, on {join_names(able)}"
 
 
-def steps_paused(steps: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:
-    """The same steps while an operator has paused them."""
+def hooks_paused(hooks: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:
+    """The same hooks while an operator has paused them."""
     assert record.pause is not None
     paused = f"; paused by {record.pause.by}: {record.pause.reason}"
     action = "peerupgrade data resume"
     return [
-        replace(step, evidence=step.evidence + paused, action=action, is_passing=False)
-        for step in steps
+        replace(hook, evidence=hook.evidence + paused, action=action, is_passing=False)
+        for hook in hooks
     ]

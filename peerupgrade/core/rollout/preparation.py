@@ -87,7 +87,7 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 def next_preparations(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str]
 ) -> tuple[Turn, ...]:
-    """Return the preparations that should be under way; arguments as for `rollout_step`.
+    """Return the preparations that should be under way; arguments as for `rollout_decision`.
 
     Failed ones stay. They count, so a version that nobody can get is tried on a few members only.
     """

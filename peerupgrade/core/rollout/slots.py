@@ -25,7 +25,7 @@ def slot_request(
     acknowledged: Collection[str],
     unreachable: Collection[str] = (),
 ) -> TakeSlot | ReturnSlot | None:
-    """Return the next slots to take or return, if any; arguments as for `rollout_step`."""
+    """Return the next slots to take or return, if any; arguments as for `rollout_decision`."""
     record = snapshot.record
     if record is None or not snapshot.verified:
         return None

@@ -100,7 +100,7 @@ def _holds_its_own_probation(snapshot: Snapshot, rollout: Rollout) -> bool:
     return waits and not pending_names(snapshot) and has_raise_ahead(snapshot)
 
 
-def rollout_step(
+def rollout_decision(
     snapshot: Snapshot,
     now_ms: int,
     acknowledged: Collection[str],

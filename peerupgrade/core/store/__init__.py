@@ -1,6 +1,6 @@
 """Effects of each request on the store: its rules, in memory.
 
-Theory of operation: `execute` is one atomic step, a function of the state, the request, the store's
+Theory of operation: `execute` is one transaction, a function of the state, the request, the store's
 clock and the identity of the server process. The scripts in `adapters/redis/lua` do the same inside
 Redis, and one contract suite compares replies and states of both.
 
@@ -50,15 +50,15 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.store.admission import admit, exclude, init, leave, report, seeds
 from peerupgrade.core.store.converting import audit, convert, resolve
-from peerupgrade.core.store.data import fetch, purge, scan, write
 from peerupgrade.core.store.decisions import claim, commit, hold, write_command
 from peerupgrade.core.store.fence import fence, read_member
+from peerupgrade.core.store.hook_progress import save_step
 from peerupgrade.core.store.lock import execute_lock
 from peerupgrade.core.store.moving import import_records, remove
+from peerupgrade.core.store.records import fetch, purge, scan, write
 from peerupgrade.core.store.regression import attach
 from peerupgrade.core.store.slots import return_slot, take_slot
 from peerupgrade.core.store.state import LockState, StoreState, Transaction, snapshot
-from peerupgrade.core.store.steps import save_step
 
 _PURGED_BY_READ = 1000  # expired records of each collection
 

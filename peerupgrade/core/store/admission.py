@@ -69,7 +69,7 @@ def init(tx: Transaction, request: Init) -> Reply:
 
 
 def admit(tx: Transaction, request: Admit) -> Reply:
-    """Check the versions, register the node and return the record, in one step (R4)."""
+    """Check the versions, register the node and return the record, in one transaction (R4)."""
     state, record = tx.state, tx.state.record
     if record is None or record.identity != tx.identity:  # mutant: R16c
         return Unverified(tx.view)

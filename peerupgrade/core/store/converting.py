@@ -5,13 +5,13 @@ converts them outside the store, and returns them with its next request. A recor
 it still has the format and stamp with which it was read (R28). So each record is converted exactly
 once, and concurrent writes of the application are kept.
 
-The checkpoint advances in the same step that writes the share it covers, so it is never ahead of
-the work. It only tells where to continue. Whether everything is converted is known from the
-counters, which every write maintains, and from a scan by the master (`audit`). If the scan and the
-counters disagree, the scan is right: within one server process, no older record can appear behind
-it (R8). So a complete pass without any older record corrects the counters, and so does an audit
-that finds one. For the same reason, several masters can share one audit, each continuing where the
-last one stopped, provided that it began after all members had settled.
+The checkpoint advances in the same transaction that writes the share it covers, so it is never
+ahead of the work. It only tells where to continue. Whether everything is converted is known from
+the counters, which every write maintains, and from a scan by the master (`audit`). If the scan and
+the counters disagree, the scan is right: within one server process, no older record can appear
+behind it (R8). So a complete pass without any older record corrects the counters, and so does an
+audit that finds one. For the same reason, several masters can share one audit, each continuing
+where the last one stopped, provided that it began after all members had settled.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from peerupgrade.core.messages.replies import (
 from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Resolve, StoredRecord
 from peerupgrade.core.model.collections import Parked
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.store.data import is_expired, purge, read_page, stale_reply
+from peerupgrade.core.store.records import is_expired, purge, read_page, stale_reply
 from peerupgrade.core.store.state import Checkpoint, CollectionState, Pass, Transaction
 
 PARKED_MAX = 1000  # more failures mean that the codec is broken, not the records

@@ -19,6 +19,7 @@ from peerupgrade.core.messages.broadcasts import (
 from peerupgrade.core.messages.replies import Fenced, Reply, Unverified, View
 from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredRecord, TakeSlot
 from peerupgrade.core.model.collections import CollectionView, Parked
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import (
     Health,
     Member,
@@ -30,7 +31,6 @@ from peerupgrade.core.model.member import (
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import latest_scheme
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.steps import StepState
 
 _NUMBER_GAP = 1000
 
@@ -174,7 +174,7 @@ class StoreState:
     lock: LockState = field(default_factory=LockState)
     slots: dict[str, Slot] = field(default_factory=dict)
     collections: dict[str, CollectionState] = field(default_factory=dict)
-    steps: dict[str, StepState] = field(default_factory=dict)  # by `StepState.key`
+    steps: dict[str, HookState] = field(default_factory=dict)  # by `HookState.key`
     writers: dict[str, KnownWriter] | None = None
 
     def incarnation_of(self, node_id: str) -> int:
@@ -203,7 +203,7 @@ class StoreState:
 
 @dataclass(slots=True)
 class Transaction:
-    """One atomic step: the state, the time, and the messages to broadcast."""
+    """One transaction: the state, the time, and the messages to broadcast."""
 
     state: StoreState
     now_ms: int

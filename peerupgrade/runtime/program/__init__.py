@@ -1,1 +1,1 @@
-"""The code of the application: callbacks, steps, checks and guarded operations."""
+"""The code of the application: callbacks, hooks, steps, checks and guarded operations."""

@@ -9,15 +9,15 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeAlias, assert_never
 
-from peerupgrade.api.view import OutputLine
+from peerupgrade.api.node_view import OutputLine
 from peerupgrade.core.messages.effects import (
     ConvertRecords,
     Drain,
     MeasureChecks,
+    RunHooks,
     RunProbes,
-    RunSteps,
     RunTurnStep,
-    StopSteps,
+    StopHooks,
     StopTurnStep,
     Switch,
     TurnStepOrder,
@@ -25,12 +25,12 @@ from peerupgrade.core.messages.effects import (
 from peerupgrade.core.messages.inputs import (
     ChecksMeasured,
     Drained,
+    HooksDone,
+    HooksFailed,
     Input,
     Probed,
     RecordsConverted,
     StepOutcome,
-    StepsDone,
-    StepsFailed,
     StillRunning,
     Switched,
     SwitchFailed,
@@ -47,9 +47,9 @@ from peerupgrade.measurements import Measurements
 from peerupgrade.ports import Store
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
-from peerupgrade.runtime.program.steps import Steps
+from peerupgrade.runtime.program.hook_callbacks import Hooks
 from peerupgrade.runtime.program.switches import SwitchCallbacks
-from peerupgrade.runtime.program.turns import TurnCallbacks
+from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks
 from peerupgrade.tracing import span
 
@@ -60,8 +60,8 @@ ReadOutput: TypeAlias = Callable[[int, int], Sequence[OutputLine]]
 ApplicationEffect: TypeAlias = (
     Switch
     | Drain
-    | RunSteps
-    | StopSteps
+    | RunHooks
+    | StopHooks
     | RunTurnStep
     | StopTurnStep
     | RunProbes
@@ -77,7 +77,7 @@ class Application:
         name: of the node.
         cluster: name of its cluster.
         switches: callbacks for a new operating version.
-        steps: steps that run once per upgrade, on the master.
+        hooks: hooks that run once per upgrade, on the master.
         turns: callbacks for the upgrade of this node in a rollout.
         health_checks: health checks.
         upgrade_checks: numbers that are judged after an upgrade of this node.
@@ -95,7 +95,7 @@ class Application:
         self.name = name
         self.cluster = cluster
         self.switches = SwitchCallbacks()
-        self.steps = Steps(parse)
+        self.hooks = Hooks(parse)
         self.turns = TurnCallbacks(installed)
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()
@@ -121,7 +121,7 @@ class ApplicationRunner:
 
     Args:
         application: the code.
-        store: for the progress of steps.
+        store: for the progress of hooks.
         feed: gives the core an input.
         spawn: starts a task that ends with the node.
     """
@@ -138,9 +138,9 @@ class ApplicationRunner:
         self._feed = feed
         self._spawn = spawn
         self._switching = asyncio.Lock()
-        self._stepping = asyncio.Lock()
-        self._steps: asyncio.Task[None] | None = None
-        self._steps_failed: StepsFailed | None = None
+        self._running_hooks = asyncio.Lock()
+        self._hooks: asyncio.Task[None] | None = None
+        self._hooks_failed: HooksFailed | None = None
         self._turn_step: asyncio.Task[tuple[StepOutcome, str]] | None = None
 
     def perform(self, effect: ApplicationEffect) -> None:
@@ -152,11 +152,11 @@ class ApplicationRunner:
                 asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
             case Drain(behaviour, attempt):
                 self._spawn(self._drain(behaviour, attempt))
-            case RunSteps():
-                self._steps = self._spawn(self._run_steps(effect))
-            case StopSteps():
-                if self._steps is not None:
-                    self._steps.cancel()
+            case RunHooks():
+                self._hooks = self._spawn(self._run_hooks(effect))
+            case StopHooks():
+                if self._hooks is not None:
+                    self._hooks.cancel()
             case RunTurnStep(order):
                 self._spawn(self._run_turn_step(order))
             case StopTurnStep():
@@ -196,20 +196,20 @@ class ApplicationRunner:
             patience_s = _REPEAT_S  # so that operators see how long it lasts
         self._feed(Drained(attempt))
 
-    async def _run_steps(self, effect: RunSteps) -> None:
+    async def _run_hooks(self, effect: RunHooks) -> None:
         job, epoch = effect.job, effect.epoch
-        async with self._stepping:  # a step never runs twice at the same time on one node
+        async with self._running_hooks:  # a hook never runs twice at the same time on one node
             try:
                 with span(f"steps {job.phase}", version=str(job.upto), epoch=epoch):
-                    await self._application.steps.run(effect, self._store)
-            except Exception as error:  # noqa: BLE001 - steps may raise anything
-                failed = StepsFailed(job, epoch, _one_line(error))
-                if failed != self._steps_failed:  # the master tries again every second
-                    _log_failure(f"a step ({job.phase}) for {job.upto}", error)
-                self._steps_failed = failed
+                    await self._application.hooks.run(effect, self._store)
+            except Exception as error:  # noqa: BLE001 - hooks may raise anything
+                failed = HooksFailed(job, epoch, _one_line(error))
+                if failed != self._hooks_failed:  # the master tries again every second
+                    _log_failure(f"a hook ({job.phase}) for {job.upto}", error)
+                self._hooks_failed = failed
                 self._feed(failed)
             else:
-                self._feed(StepsDone(job, epoch))
+                self._feed(HooksDone(job, epoch))
 
     async def _run_turn_step(self, order: TurnStepOrder) -> None:
         task = asyncio.current_task()

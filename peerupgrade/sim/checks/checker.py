@@ -10,9 +10,9 @@ from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit, Operate, PersistedState
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.acting import DecisionKind
@@ -95,7 +95,7 @@ class Checker:
             case observed.InputHandled(Machine(node=NodeCore() as node) as machine) if (
                 node.membership.is_program_kept
                 and node.membership.is_out_of_service
-                and node.membership.operation.has_operated  # no program outlives its start here
+                and node.membership.switch.has_operated  # no program outlives its start here
             ):
                 self._keeps_program(world, machine)
             case observed.Started(machine) if machine.name in self.operated:
@@ -290,7 +290,7 @@ class Checker:
         was = before.acting if before is not None else None
         if was is not None and record.acting is not None and record.acting > was:
             self._raised(world, store, record.acting)
-            job = Job(StepPhase.BEFORE, was, record.acting)
+            job = Job(HookPhase.BEFORE, was, record.acting)
             self.hooks.require_job_done(store, job, store_lost=self.store_lost)
         self._check_decision(world, served, record, kind)
 
@@ -332,7 +332,7 @@ class Checker:
                 self.registrations.store_verified(world.agenda.now_s)
                 self._check_layout(world, record)
             case DecisionKind.CONVERTED if before is not None and before.data and record.data:
-                job = Job(StepPhase.MIGRATION, before.data, record.data)
+                job = Job(HookPhase.MIGRATION, before.data, record.data)
                 self.hooks.require_job_done(store, job, store_lost=self.store_lost)
             case DecisionKind.COMPLETED:
                 self._completed(store, record)

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from peerupgrade.core.data.progress import step_versions
-from peerupgrade.core.invariants import step_progresses, steps_have_run
+from peerupgrade.core.data.progress import hook_versions
+from peerupgrade.core.invariants import hook_progresses, hooks_have_run
 from peerupgrade.core.messages.replies import Done, Fenced, Reply
 from peerupgrade.core.messages.requests import SaveStep
-from peerupgrade.core.model.steps import Job, StepPhase, StepState
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import require
 from peerupgrade.sim.redis_servers import SimStore
 
 
-def _no_versions() -> dict[StepPhase, set[Version]]:
-    return {phase: set() for phase in StepPhase}
+def _no_versions() -> dict[HookPhase, set[Version]]:
+    return {phase: set() for phase in HookPhase}
 
 
 @dataclass(slots=True)
@@ -24,15 +24,15 @@ class HookCheck:
     """The hooks as they were last saved.
 
     Attributes:
-        saved: by `StepState.key`.
+        saved: by `HookState.key`.
         announced: the versions that any member had hooks for since the floor rose; that member may
             be gone by now.
         newest_epoch: the epoch that the store gave last.
     """
 
     coverage: Coverage
-    saved: dict[str, StepState] = field(default_factory=dict)
-    announced: dict[StepPhase, set[Version]] = field(default_factory=_no_versions)
+    saved: dict[str, HookState] = field(default_factory=dict)
+    announced: dict[HookPhase, set[Version]] = field(default_factory=_no_versions)
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
@@ -48,8 +48,8 @@ class HookCheck:
 
     def _note_announced(self, store: SimStore) -> None:
         for member in store.state.members.values():
-            for phase in StepPhase:
-                self.announced[phase] |= step_versions(member, phase)
+            for phase in HookPhase:
+                self.announced[phase] |= hook_versions(member, phase)
 
     def observe(self, store: SimStore, request: SaveStep, reply: Reply) -> None:
         """Check a hook that a master has saved."""
@@ -62,7 +62,7 @@ class HookCheck:
                 if (hook.phase, hook.version) == (request.phase, request.version)
             )
             known = self.saved.get(saved.key)
-            require(step_progresses(known, saved, request.epoch, self.newest_epoch))
+            require(hook_progresses(known, saved, request.epoch, self.newest_epoch))
             self.saved[saved.key] = saved
 
     def require_job_done(self, store: SimStore, job: Job, *, store_lost: bool) -> None:
@@ -72,4 +72,4 @@ class HookCheck:
         """
         self._note_announced(store)
         if not store_lost:
-            require(steps_have_run(job, self.announced[job.phase], store.state.steps.values()))
+            require(hooks_have_run(job, self.announced[job.phase], store.state.steps.values()))

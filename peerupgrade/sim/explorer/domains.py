@@ -25,9 +25,9 @@ from typing import Any
 from msgspec import Struct
 
 from peerupgrade.core.data.completion import ConversionWatch
+from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
-from peerupgrade.core.mastership.upgrade_steps import UpgradeSteps
 from peerupgrade.core.membership.announcement import Announcement
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.persistence import Persistence
@@ -35,7 +35,7 @@ from peerupgrade.core.membership.registration import Registration
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.membership.switching import OperatingState
 from peerupgrade.core.messages.broadcasts import MasterHeartbeat, MemberChanged
-from peerupgrade.core.messages.effects import PersistedState, RunSteps
+from peerupgrade.core.messages.effects import PersistedState, RunHooks
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Failed, Refused, View
 from peerupgrade.core.messages.requests import Admit, Attach, Claim, Commit, Init, Report
 from peerupgrade.core.model.holds import Hold
@@ -81,7 +81,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Member.acknowledged_revision, Report.acknowledged_revision, Admitted.acknowledged_revision,
     ),
     Domain.EPOCH: (
-        ClusterRecord.epoch, LockState.epoch, PersistedState.epoch, RunSteps.epoch,
+        ClusterRecord.epoch, LockState.epoch, PersistedState.epoch, RunHooks.epoch,
         Claim.epoch_floor, Claimed.epoch, Commit.epoch,
         MasterHeartbeat.epoch, MasterHeartbeat.record_epoch,
         Announcement.epoch, Membership.epoch_seen,
@@ -100,7 +100,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         MasterHeartbeat.identity,
         Admit.generation, Report.generation, Init.generation,
         Member.token, Tombstone.token, StoreState.master_token, LockState.token,
-        PersistedState.token, PersistedState.admitted_token, RunSteps.token,
+        PersistedState.token, PersistedState.admitted_token, RunHooks.token,
         Admit.token, Claim.token, Commit.token, Mastership.token, Master._token,
     ),
     Domain.INCARNATION: (
@@ -178,7 +178,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Master._calls, Master._not_before_s, Master._poll_not_before_s, Master._verification,
         Master._unverified_since_s, Master._own_slots, Master._slots_not_before_s,
         ConversionWatch._scope, ConversionWatch._scanned, ConversionWatch._confirming,
-        ConversionWatch._confirmed, UpgradeSteps.available, UpgradeSteps.failure,
+        ConversionWatch._confirmed, DueHooks.available, DueHooks.failure,
     ),
 }  # fmt: skip
 _AMBIGUOUS = {"int", "float", "str", "tuple", "list", "dict", "set", "frozenset", "Mapping"}

@@ -179,7 +179,7 @@ def _add_node(flat: _Flat, cluster: ManualCluster, host: Host, node: NodeCore) -
     flat.mark(Domain.CONFIRMED, reported.operating_revision)
     if membership.persisted_state is not host.disk:
         flat.add(membership.persisted_state)
-    attempt = membership.operation.attempt
+    attempt = membership.switch.attempt
     generation, revision, epoch, identity = membership.registration.refused_at
     flat.plain += [attempt == host.switching, attempt == host.draining, revision < 0]
     if revision >= 0:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 
 from peerupgrade.core.messages import requests
-from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews, RecordChanged
+from peerupgrade.core.messages.broadcasts import Broadcast, MemberMessage, RecordChanged
 from peerupgrade.core.store import StoreState
 from peerupgrade.sim.explorer.manual_host import Host, Move
 
@@ -77,7 +77,7 @@ def queue_newest(host: Host, message: Broadcast) -> None:
 
     Changes of members are not queued: their subscriber reads all members when it wakes up.
     """
-    if not isinstance(message, MemberNews):
+    if not isinstance(message, MemberMessage):
         kept = (old for old in host.record_messages if not _replaces(message, old))
         host.record_messages = (*kept, message)
 

@@ -27,13 +27,18 @@ from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages import effects, inputs
-from peerupgrade.core.messages.broadcasts import Broadcast, MemberNews, MemberReplaced, Subscribed
+from peerupgrade.core.messages.broadcasts import (
+    Broadcast,
+    MemberMessage,
+    MemberReplaced,
+    Subscribed,
+)
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import MoveRecords, Request
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnStep
-from peerupgrade.core.model.steps import StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.sim.explorer.immediate import immediate_event, queue_newest
@@ -90,13 +95,13 @@ class Journal:
     Attributes:
         served: requests that the store has executed.
         operated: nodes that began to operate at a version, or stopped, and why.
-        steps_begun, steps_done: steps of node upgrades.
+        steps_begun, hooks_done: steps of node upgrades.
     """
 
     served: list[ServedRequest] = field(default_factory=list)
     operated: list[tuple[str, effects.Operate]] = field(default_factory=list)
     steps_begun: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
-    steps_done: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
+    hooks_done: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -239,7 +244,7 @@ class ManualCluster:
             seen = inputs.StepOutcome.DONE if done else inputs.StepOutcome.NOT_DONE
             outcome = seen if progress.step is TurnStep.INSTALL else inputs.StepOutcome.UNKNOWN
         elif outcome is inputs.StepOutcome.DONE:
-            self._journal.steps_done.append((host.name, order))
+            self._journal.hooks_done.append((host.name, order))
             if progress.step is TurnStep.INSTALL:
                 host.installed = progress.version
                 self._feed(host, inputs.InstalledChanged(progress.version, host.lowest))
@@ -319,7 +324,7 @@ class ManualCluster:
         for message in messages:
             if isinstance(message, MemberReplaced):
                 continue  # no two processes have one name here
-            members = isinstance(message, MemberNews)
+            members = isinstance(message, MemberMessage)
             for name, host in self.hosts.items():
                 if host.node is None or (members and not host.watching):
                     continue
@@ -362,7 +367,7 @@ class ManualCluster:
             lease_s=self.config.lease_s,
             quarantine_s=self.config.quarantine_s,
             bootstrap_expect=self.config.hosts,
-            steps={StepPhase.BEFORE: self.config.before_versions},
+            steps={HookPhase.BEFORE: self.config.before_versions},
             installs=self.config.installs,
         )
         lock = MastershipConfig(self.config.lock_servers, self.config.ttl_s)

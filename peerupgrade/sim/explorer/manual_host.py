@@ -21,8 +21,8 @@ Work: TypeAlias = (
     | effects.Persist
     | effects.Switch
     | effects.Drain
-    | effects.RunSteps
-    | effects.StopSteps
+    | effects.RunHooks
+    | effects.StopHooks
     | effects.RunProbes
 )
 
@@ -105,7 +105,7 @@ class Host:
     switching: int | None = None
     draining: int | None = None
     shown: Version | None = None
-    preparing: effects.RunSteps | None = None
+    preparing: effects.RunHooks | None = None
     ordered: effects.TurnStepOrder | None = None
     step_ends: inputs.StepOutcome = inputs.StepOutcome.DONE
     probing: int | None = None
@@ -175,9 +175,9 @@ class Host:
                 self.switching = attempt
             case effects.Drain(behaviour, attempt):
                 self.draining, self.shown = attempt, behaviour.provisional or self.shown
-            case effects.RunSteps():
+            case effects.RunHooks():
                 self.preparing = work
-            case effects.StopSteps():
+            case effects.StopHooks():
                 self.preparing = None
             case effects.RunProbes(call):
                 self.probing = call
@@ -203,7 +203,7 @@ class Host:
             case "prepared":
                 hooks, self.preparing = self.preparing, None
                 assert hooks is not None
-                return inputs.StepsDone(hooks.job, hooks.epoch)
+                return inputs.HooksDone(hooks.job, hooks.epoch)
             case "probed":
                 call, self.probing = self.probing, None
                 assert call is not None

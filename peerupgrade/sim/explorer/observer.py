@@ -92,7 +92,7 @@ def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Obser
             observer = _after_switch(cluster.hosts[name], observer, effect.version)
     for name, order in journal.steps_begun:
         _check_step(cluster, observer, name, order)
-    progress = [order.progress for _, order in journal.steps_done]
+    progress = [order.progress for _, order in journal.hooks_done]
     ended = {(one.turn, one.step, one.attempt) for one in progress}
     _check_moment(cluster, observer)
     return replace(observer, ended=observer.ended | ended) if ended else observer

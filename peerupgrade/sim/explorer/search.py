@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from multiprocessing import get_context
 from time import perf_counter
 
-from peerupgrade.core.explain.status import local_blockers, node_status
+from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.schemes import parse_version

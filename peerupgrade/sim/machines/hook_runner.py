@@ -13,12 +13,12 @@ from random import Random
 
 from msgspec.structs import replace
 
-from peerupgrade.core.messages.effects import RunSteps
-from peerupgrade.core.messages.inputs import StepsDone, StepsFailed
+from peerupgrade.core.messages.effects import RunHooks
+from peerupgrade.core.messages.inputs import HooksDone, HooksFailed
 from peerupgrade.core.messages.replies import Done, Reply, SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot, SaveStep
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.model.steps import StepPhase, StepState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.machines.kernel import Kernel, WorldConfig
 from peerupgrade.sim.machines.machine import Machine
@@ -29,9 +29,9 @@ _UNITS = 3
 _UNIT_S = (0.0, 0.3)
 
 
-def registered(config: WorldConfig, release: Version) -> dict[StepPhase, frozenset[Version]]:
+def registered(config: WorldConfig, release: Version) -> dict[HookPhase, frozenset[Version]]:
     """Return the versions that a release has hooks for, by phase: none above its own."""
-    every = {StepPhase.BEFORE: config.before, StepPhase.MIGRATION: config.migrations}
+    every = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
     return {
         phase: frozenset(one for one in map(parse_version, texts) if one <= release)
         for phase, texts in every.items()
@@ -41,7 +41,7 @@ def registered(config: WorldConfig, release: Version) -> dict[StepPhase, frozens
 @dataclass(frozen=True, slots=True)
 class _Run:
     machine: Machine
-    effect: RunSteps
+    effect: RunHooks
 
 
 @dataclass(slots=True)
@@ -52,7 +52,7 @@ class HookRunner:
     network: Network
     rng: Random
 
-    def begin(self, machine: Machine, effect: RunSteps) -> None:
+    def begin(self, machine: Machine, effect: RunHooks) -> None:
         """Run the hooks of a job, from what the store has saved of them."""
         run = _Run(machine, effect)
         self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
@@ -64,15 +64,15 @@ class HookRunner:
         job, known = run.effect.job, reply.snapshot.steps
         todo = []
         for version in sorted(registered(self.world.config, job.upto)[job.phase]):
-            fresh = StepState(job.phase, version, NAME)
+            fresh = HookState(job.phase, version, NAME)
             state = known.get(fresh.key, fresh)
             if job.covers(job.phase, version) and not state.finished:
                 todo.append(state)
         self._next(run, todo)
 
-    def _next(self, run: _Run, todo: list[StepState]) -> None:
+    def _next(self, run: _Run, todo: list[HookState]) -> None:
         if not todo:
-            result = StepsDone(run.effect.job, run.effect.epoch)
+            result = HooksDone(run.effect.job, run.effect.epoch)
             self.world.feed_result_later(run.machine, 0.0, run.effect, result)
         elif run.machine.hook_fails > 0:
             run.machine.hook_fails -= 1
@@ -81,7 +81,7 @@ class HookRunner:
             took_s = self.rng.uniform(*_UNIT_S) + run.machine.callback_hangs_s
             self.world.act_later(run.machine, took_s, partial(self._save, run, todo))
 
-    def _save(self, run: _Run, todo: list[StepState]) -> None:
+    def _save(self, run: _Run, todo: list[HookState]) -> None:
         (state, *rest), effect = todo, run.effect
         done, number = state.done + 1, state.number + 1
         finished = done >= _UNITS
@@ -108,5 +108,5 @@ class HookRunner:
         self.network.request(run.machine, request, answered)
 
     def _fail(self, run: _Run, why: str) -> None:
-        result = StepsFailed(run.effect.job, run.effect.epoch, why)
+        result = HooksFailed(run.effect.job, run.effect.epoch, why)
         self.world.feed_result_later(run.machine, 0.0, run.effect, result)

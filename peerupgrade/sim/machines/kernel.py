@@ -383,8 +383,8 @@ def _failure(effect: effects.Effect) -> inputs.Input:
             return inputs.PersistFailed("the disk failed")
         case effects.Switch(attempt=attempt):
             return inputs.SwitchFailed(attempt, "the callback broke")
-        case effects.RunSteps(job, epoch):
-            return inputs.StepsFailed(job, epoch, "the step broke")
+        case effects.RunHooks(job, epoch):
+            return inputs.HooksFailed(job, epoch, "the step broke")
         case effects.RunTurnStep(order):
             return inputs.TurnStepEnded(order, inputs.StepOutcome.FAILED, "the step broke")
         case effects.ConvertRecords(call=call, records=records):

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.session import Membership
-from peerupgrade.core.messages.broadcasts import MemberNews
+from peerupgrade.core.messages.broadcasts import MemberMessage
 from peerupgrade.core.messages.effects import PersistedState, Timer
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.record import ClusterRecord
@@ -33,7 +33,7 @@ class Link:
         abandoned: an old primary that this machine still uses.
         cut_until_s: when the machine was last cut off.
         bus_free_s: when the last broadcast arrives; the next one comes later.
-        news: messages on the members' channel that are on their way.
+        member_messages: those on the members' channel that are on their way.
     """
 
     requests_cut: bool = False
@@ -47,7 +47,7 @@ class Link:
     abandoned: SimStore | None = None
     cut_until_s: float = 0.0
     bus_free_s: float = 0.0
-    news: list[MemberNews] = field(default_factory=list)
+    member_messages: list[MemberMessage] = field(default_factory=list)
 
     @property
     def cut(self) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 from typing import TypeVar
 
-from peerupgrade.core.data.servers import dialogue, latest_placing
+from peerupgrade.core.data.partition_requests import dialogue, latest_placing
 from peerupgrade.core.messages import broadcasts, inputs
 from peerupgrade.core.messages.effects import CallLock, CallStore, SendPacket
 from peerupgrade.core.messages.locks import LockReply
@@ -193,20 +193,20 @@ class Network:
 
     # --- pub/sub ----------------------------------------------------------------------------------
 
-    def send_to_master(self, machine: Machine, news: broadcasts.FloorAcknowledged) -> None:
+    def send_to_master(self, machine: Machine, message: broadcasts.FloorAcknowledged) -> None:
         """Send a node's own message on the members' channel."""
         store = self._store_of(machine)
 
         def arrive() -> None:
             if store.up:
-                self.publish([news], store)
+                self.publish([message], store)
 
         self._send(machine, arrive, arrive)
 
     def publish(self, messages: Sequence[broadcasts.Broadcast], store: SimStore) -> None:
         """Send messages to every subscriber of a server."""
         for message in messages:
-            members = isinstance(message, broadcasts.MemberNews)
+            members = isinstance(message, broadcasts.MemberMessage)
             for machine in self.world.machines.values():
                 link = machine.link
                 if machine.node is None or (members and not machine.watching):
@@ -225,24 +225,24 @@ class Network:
         else:
             arrives_s = max(link.bus_free_s, arrives_s)
             link.bus_free_s = arrives_s
-        if isinstance(message, broadcasts.MemberNews) and not link.bus_reorders:
-            link.news.append(message)
-            arrive = partial(self._deliver_news, machine)
+        if isinstance(message, broadcasts.MemberMessage) and not link.bus_reorders:
+            link.member_messages.append(message)
+            arrive = partial(self._deliver_member_messages, machine)
             self.world.if_alive_after(machine, arrives_s - now_s, arrive)
             return
         if isinstance(message, broadcasts.RecordChanged):
             learn = partial(self._learn, machine, message.record)
             self.world.act_later(machine, arrives_s - now_s, learn)
         event = inputs.BroadcastReceived(
-            message, on_members_channel=isinstance(message, broadcasts.MemberNews)
+            message, on_members_channel=isinstance(message, broadcasts.MemberMessage)
         )
         self.world.feed_later(machine, arrives_s - now_s, event)
 
-    def _deliver_news(self, machine: Machine) -> None:
-        """Deliver all news of members that are on their way, as a busy node reads them."""
-        news, machine.link.news = machine.link.news, []
-        if news:
-            self.world.feed(machine, inputs.MemberNewsReceived(tuple(news)))
+    def _deliver_member_messages(self, machine: Machine) -> None:
+        """Deliver all messages of members that are on their way, as a busy node reads them."""
+        messages, machine.link.member_messages = machine.link.member_messages, []
+        if messages:
+            self.world.feed(machine, inputs.MemberMessagesReceived(tuple(messages)))
 
     def subscribe(self, machine: Machine, *, members: bool) -> None:
         """Subscribe a machine, and retry until that succeeds."""
@@ -255,7 +255,7 @@ class Network:
                 self.world.agenda.after(_RECONNECT_S, connected)
                 return
             if members:
-                link.news.clear()
+                link.member_messages.clear()
             self.world.feed(
                 machine,
                 inputs.BroadcastReceived(broadcasts.Subscribed(), on_members_channel=members),

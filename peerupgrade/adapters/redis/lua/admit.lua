@@ -1,4 +1,4 @@
--- admit: checks the versions of a node, registers it and returns the record, in one step (R4).
+-- admit: checks the versions of a node, registers it and returns the record, in one transaction (R4).
 --
 -- Refuses another generation, version scheme (R35) or protocol level (R36), a name that belongs to
 -- another node, a request that arrives late, and an excluded start of the node. A rule that prevents a new node

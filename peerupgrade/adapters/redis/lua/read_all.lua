@@ -1,8 +1,8 @@
 -- read_all: returns the record, members, exclusions, the store's clock, the counters of each
--- collection, and the progress of upgrade steps. Refuses nothing. Before that, it removes expired
+-- collection, and the progress of hooks. Refuses nothing. Before that, it removes expired
 -- records: nobody sees them, but as long as they are counted, they can hold back an upgrade.
 --
--- KEYS: those of _prelude, the set of all collections and the hash of the steps. The keys of a
+-- KEYS: those of _prelude, the set of all collections and the hash of the hooks. The keys of a
 -- collection end with its name and are in the same slot.
 local PREFIX = string.match(KEYS[6], '^(.*:)collections$')
 local PURGED_BY_READ = 1000

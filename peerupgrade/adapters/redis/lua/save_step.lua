@@ -1,8 +1,8 @@
--- save_step: saves the progress of an upgrade step of the application.
+-- save_step: saves the progress of a hook of the application.
 --
--- Refuses an older mastership (R1), an unverified store (R16), a step that is not due (R13) or
+-- Refuses an older mastership (R1), an unverified store (R16), a hook that is not due (R13) or
 -- has succeeded, and a save that arrives late. KEYS: those of _prelude, and the hash of the
--- steps.
+-- hooks.
 local STEPS = KEYS[6]
 if is_fenced() then
   return reply('fenced') -- R1
@@ -13,7 +13,7 @@ end
 local raising = record.acting ~= '' and record.floor_key > record.acting_key
 local settled = record.acting ~= ''
   and tonumber(record.settled_revision) >= tonumber(record.raised_revision)
-local above, upto -- the versions whose steps are due
+local above, upto -- the versions whose hooks are due
 if request.phase == 'before' and raising and record.prepared_key ~= record.floor_key then
   above, upto = record.acting_key, record.floor_key
 elseif request.phase == 'migration' and settled and (record.pause or '') == '' then

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Literal, Protocol
 
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
-from peerupgrade.core.explain.status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import OperatorRequest, Resolve

@@ -7,7 +7,7 @@ import logging
 from collections.abc import AsyncGenerator
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.api.view import NodeEvent
+from peerupgrade.api.node_view import NodeEvent
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.secrecy import masked

@@ -2,7 +2,7 @@
 
 Theory of operation: each function is a generator, a dialogue with the servers. It yields the
 questions that can be asked at the same time, gets their replies, and returns the reply to the whole
-request. So the runtime and the simulator carry out the same steps, each with its own connections.
+request. So the runtime and the simulator ask the same questions, each with its own connections.
 No question is repeated unless it certainly changed nothing.
 
 Where a record is follows from its key and the cluster record. While the number of partitions
@@ -86,7 +86,7 @@ def concerns_partitions(request: Request) -> bool:
 
 
 def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
-    """Return the steps of a request.
+    """Return the questions of a request.
 
     Args:
         request: any.
@@ -135,11 +135,11 @@ def execute_dialogue(
     request: Request, record: ClusterRecord | None, answer: Callable[[Question], Reply]
 ) -> Reply:
     """Carry out a request by servers that answer at once; `record` as for `dialogue`."""
-    steps = dialogue(request, record)
+    asking = dialogue(request, record)
     replies: Sequence[Reply] | None = None
     while True:
         try:
-            questions = steps.send(replies)  # type: ignore[arg-type] # None starts it
+            questions = asking.send(replies)  # type: ignore[arg-type] # None starts it
         except StopIteration as end:
             reply: Reply = end.value
             return reply

@@ -16,11 +16,11 @@ from peerupgrade.core.messages.member_changes import with_acknowledgements, with
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
 
-_POLL_S = 2.0  # between reads of what is not broadcast: progress of data and steps, leases
+_POLL_S = 2.0  # between reads of what is not broadcast: progress of data and hooks, leases
 
 
 @dataclass(slots=True)
-class Following:
+class StoreCopy:
     """The copy.
 
     Theory of operation: the node reads the store once. Then it follows the members' channel, as the

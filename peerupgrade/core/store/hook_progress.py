@@ -1,7 +1,7 @@
-"""Requests to save the progress of the application's upgrade steps.
+"""Requests to save the progress of the application's hooks.
 
-Theory of operation: a step is application code, so its effects elsewhere cannot be fenced. But only
-the newest mastership can save a checkpoint or report success (R1), only while the step is due
+Theory of operation: a hook is application code, so its effects elsewhere cannot be fenced. But only
+the newest mastership can save a checkpoint or report success (R1), only while the hook is due
 (R13), and never again after it has succeeded. So a superseded master is stopped at its next save,
 and the new master continues from the last checkpoint.
 """
@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Reply, Unverified
 from peerupgrade.core.messages.requests import SaveStep
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.steps import StepState
 from peerupgrade.core.store.state import Transaction
 
 
@@ -24,7 +24,7 @@ def save_step(tx: Transaction, request: SaveStep) -> Reply:
         return Fenced(tx.view)
     if record.identity != tx.identity:  # R16
         return Unverified(tx.view)
-    saved = StepState(
+    saved = HookState(
         request.phase,
         request.version,
         request.name,

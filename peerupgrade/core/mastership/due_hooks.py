@@ -1,7 +1,7 @@
-"""Runs the application's upgrade steps while this node is master.
+"""Runs the application's hooks while this node is master.
 
-Which steps are due is part of the cluster record (`ClusterRecord.job`), so the next master
-continues with them. Steps that run before a raise start last, once nothing else blocks it.
+Which hooks are due is part of the cluster record (`ClusterRecord.job`), so the next master
+continues with them. Hooks that run before a raise start last, once nothing else blocks it.
 """
 
 from __future__ import annotations
@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from peerupgrade.core.data.progress import due_steps, members_with_steps
-from peerupgrade.core.messages.effects import Effect, RunSteps, StopSteps
+from peerupgrade.core.data.progress import due_hooks, members_with_hooks
+from peerupgrade.core.messages.effects import Effect, RunHooks, StopHooks
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.steps import Job, StepPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import is_raise_blocked
 
 
 @dataclass(slots=True)
-class UpgradeSteps:
-    """The steps that this mastership runs; `available`: versions for which this node has steps."""
+class DueHooks:
+    """The hooks that this mastership runs; `available`: versions for which this node has hooks."""
 
-    available: Mapping[StepPhase, frozenset[Version]] = field(default_factory=dict)
+    available: Mapping[HookPhase, frozenset[Version]] = field(default_factory=dict)
     failure: str = ""  # of the last run
-    needs_other_master: bool = False  # only other members have the steps that are due
+    needs_other_master: bool = False  # only other members have the hooks that are due
     finished: Job | None = None
     _running: Job | None = None
 
@@ -32,37 +32,37 @@ class UpgradeSteps:
         self.failure, self.needs_other_master, self.finished = "", False, None
 
     def stop(self) -> list[Effect]:
-        """Interrupt the running steps."""
+        """Interrupt the running hooks."""
         running, self._running = self._running, None
-        return [] if running is None else [StopSteps()]
+        return [] if running is None else [StopHooks()]
 
     def succeed(self, job: Job) -> bool:
-        """Record that all steps of a job have succeeded; return False if it is not running."""
+        """Record that all hooks of a job have succeeded; return False if it is not running."""
         if job != self._running:
             return False
         self._running, self.finished, self.failure = None, job, ""
         return True
 
     def fail(self, job: Job, error: str) -> bool:
-        """Record that a step has failed; return False if the job is not running."""
+        """Record that a hook has failed; return False if the job is not running."""
         if job != self._running:
             return False
         self._running, self.failure = None, error
         return True
 
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
-        """Start the steps that are due, and stop those that no longer are."""
+        """Start the hooks that are due, and stop those that no longer are."""
         record = snapshot.record if snapshot.verified else None
         job = record.job if record is not None and not record.is_job_paused else None
         if job is not None and job == self._running:
             return []
-        effects, wanted = self.stop(), due_steps(snapshot)
+        effects, wanted = self.stop(), due_hooks(snapshot)
         if job is None or not wanted or job == self.finished:
             return effects
-        if job.phase is StepPhase.BEFORE and is_raise_blocked(snapshot, now_ms):
+        if job.phase is HookPhase.BEFORE and is_raise_blocked(snapshot, now_ms):
             return effects
         if not wanted <= self.available.get(job.phase, frozenset()):
-            self.needs_other_master = bool(members_with_steps(snapshot, wanted))
+            self.needs_other_master = bool(members_with_hooks(snapshot, wanted))
             return effects
         self._running = job
-        return [*effects, RunSteps(job, epoch, token)]
+        return [*effects, RunHooks(job, epoch, token)]

@@ -1,4 +1,4 @@
-"""Upgrade steps that the application registers, and their progress."""
+"""Hooks that the application registers, and their progress."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from msgspec import Struct
 from peerupgrade.core.model.versions import Version
 
 
-class StepPhase(StrEnum):
-    """When upgrade steps of the application run."""
+class HookPhase(StrEnum):
+    """When hooks of the application run."""
 
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
     MIGRATION = "migration"  # after all members have settled, before the data version rises
 
 
-class StepState(Struct, frozen=True):
-    """Progress of one upgrade step of the application.
+class HookState(Struct, frozen=True):
+    """Progress of one hook of the application.
 
     Attributes:
         phase, version: when and for which version it runs.
-        name: of the step.
-        checkpoint: JSON that only the step understands.
+        name: of the hook.
+        checkpoint: JSON that only the hook understands.
         done, total: its progress in units of its own; a total of 0: unknown.
         finished: whether it has succeeded; it never runs again.
         failure: why its last run failed.
@@ -43,17 +43,17 @@ class StepState(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """Unique key of the step in its cluster."""
+        """Unique key of the hook in its cluster."""
         return f"{self.phase} {self.version.key} {self.name}"
 
 
 class Job(Struct, frozen=True):
-    """The steps of one phase that a raise requires: those of the versions in (above, upto]."""
+    """The hooks of one phase that a raise requires: those of the versions in (above, upto]."""
 
-    phase: StepPhase
+    phase: HookPhase
     above: Version
     upto: Version
 
     def covers(self, phase: str, version: Version) -> bool:
-        """True if the steps of this phase and version belong to the job."""
+        """True if the hooks of this phase and version belong to the job."""
         return phase == self.phase and self.above < version <= self.upto
