@@ -30,12 +30,12 @@ def snapshot_with(node, record):
     node.the_report = replace(report, snapshot=replace(report.snapshot, record=record))
 
 
-@pytest.mark.parametrize("command", ["status", "why"])
+@pytest.mark.parametrize("command", ["status", "why", "upgrade status"])
 def test_an_unhealthy_program_needs_an_operator_without_an_upgrade(run, node, command):
     members = {"n1": replace(MEMBERS["n1"], health=Health(HealthState.UNHEALTHY, "503"))}
     snapshot = replace(node.the_report.snapshot, members=members)
     node.the_report = replace(node.the_report, blockers=(), snapshot=snapshot)
-    code, out, _ = run(command)
+    code, out, _ = run(*command.split())
     assert code == 0
     assert "Action needed: unhealthy: n1" in out
 

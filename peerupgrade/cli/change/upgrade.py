@@ -9,7 +9,6 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
-from peerupgrade.api.concerns import make_headline
 from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, RolloutMember, Upgrade
@@ -28,6 +27,7 @@ from peerupgrade.cli.terminal.rollout import (
     Delays,
     goal_text,
     has_step,
+    headline_text,
     rollout_text,
     short_progress,
     step_text,
@@ -248,7 +248,7 @@ async def status(*, wait: Wait = False, target: Target = DEFAULT) -> int:
     upgrade = await client.upgrade()
     if wait:
         return await _wait_for_end(target, client, upgrade)
-    _show(target, client, upgrade)
+    await _show(target, client, upgrade)
     return ExitCode.OK
 
 
@@ -400,7 +400,7 @@ async def _wait_for_end(target: Target, client: Client, upgrade: Upgrade) -> int
             continue
         outage.end()
         client = latest
-    _show(target, client, upgrade)
+    await _show(target, client, upgrade)
     ended = upgrade.last_task if is_task else upgrade.last_rollout
     done = upgrade.rollout is None and _succeeded(ended)
     return ExitCode.OK if done else ExitCode.NOT_SETTLED
@@ -418,12 +418,13 @@ def _succeeded(ended: EndedRollout | None) -> bool:
 # --- output ---------------------------------------------------------------------------------------
 
 
-def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
+async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
     if target.as_json:
         print_response(client)
         return
     print_staleness(upgrade)
-    print_pairs(_pairs(upgrade))
+    state = await headline_text(client, upgrade.blockers, upgrade)
+    print_pairs((("state", state), *_pairs(upgrade)))
     if upgrade.rollout is not None:
         _print_members(upgrade.rollout, upgrade)
     print_blockers(upgrade.blockers, upgrade.now_ms, apart=True)
@@ -468,7 +469,6 @@ def _health_text(health: Health | None, now_ms: int | None) -> str:
 
 def _pairs(upgrade: Upgrade) -> Iterator[tuple[str, str]]:
     rollout = upgrade.rollout
-    yield "state", plain(make_headline(upgrade.blockers, rollout).text)
     if rollout is None:
         yield "rollout", "none"
     else:

@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.api.client import Client
-from peerupgrade.api.concerns import make_headline
 from peerupgrade.api.structs.conversion import StepProgress
-from peerupgrade.api.structs.status import Blocker, Cluster
+from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
 from peerupgrade.cli.terminal.pictures import save_picture
-from peerupgrade.cli.terminal.rollout import goal_text, short_progress
+from peerupgrade.cli.terminal.rollout import goal_text, headline_text, short_progress
 from peerupgrade.cli.terminal.show import (
     age,
     moment,
@@ -62,7 +60,7 @@ async def status(
         upgrade = await chosen.client.upgrade()
         node = plain(cluster.answered_by)
         name = f"{chosen.cluster}, reported by {node}" if chosen.cluster else f"reported by {node}"
-        state = await _state(chosen.client, upgrade.blockers, upgrade)
+        state = await headline_text(chosen.client, upgrade.blockers, upgrade)
         print_pairs((("cluster", name), ("state", state), *_status_lines(cluster, upgrade)))
     return ExitCode.OK
 
@@ -99,7 +97,7 @@ async def why(*, target: Target = DEFAULT) -> int:
     else:
         print_staleness(response)
         upgrade = await client.upgrade()
-        print_pairs((("state", await _state(client, response.blockers, upgrade)),))
+        print_pairs((("state", await headline_text(client, response.blockers, upgrade)),))
         print_blockers(response.blockers or (), response.now_ms, apart=True)
         if response.blockers == ():
             print("no blockers")
@@ -188,12 +186,6 @@ async def raises(
 
 def _milliseconds(duration_ms: float) -> str:
     return f"{duration_ms:,.1f} ms"
-
-
-async def _state(client: Client, blockers: Sequence[Blocker] | None, upgrade: Upgrade) -> str:
-    """Say whether an operator is needed; outside of an upgrade, a failed program is no blocker."""
-    members = (await client.members()).members if blockers == () else ()
-    return plain(make_headline(blockers, upgrade.rollout, members).text)
 
 
 def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str]]:

@@ -2,12 +2,24 @@
 
 from __future__ import annotations
 
-from peerupgrade.api.concerns import find_concerns
+from collections.abc import Sequence
+
+from peerupgrade.api.client import Client
+from peerupgrade.api.concerns import find_concerns, make_headline
+from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.terminal.show import plain, span
 from peerupgrade.cli.terminal.words import concern_lines, progress_bar
 
 _LASTING_REPORTS = 2
+
+
+async def headline_text(
+    client: Client, blockers: Sequence[Blocker] | None, upgrade: Upgrade
+) -> str:
+    """Say whether an operator is needed; outside of an upgrade, a failed program is no blocker."""
+    members = (await client.members()).members if blockers == () else ()
+    return plain(make_headline(blockers, upgrade.rollout, members).text)
 
 
 def goal_text(rollout: Rollout) -> str:
