@@ -15,7 +15,6 @@ from peerupgrade.cli.terminal.show import (
     plain,
     print_message,
     print_pairs,
-    print_response,
 )
 from peerupgrade.cli.terminal.words import progress_text, repartition_text
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
@@ -33,8 +32,7 @@ async def show(*, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     cluster = await client.cluster()
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     if cluster.collections:
         print_pairs((plain(one.name), progress_text(one)) for one in cluster.collections)
@@ -45,12 +43,7 @@ async def show(*, target: Target = DEFAULT) -> None:
 
 
 @command("data pause", responds="pause_data")
-async def pause(
-    *,
-    reason: Reason = NO_REASON,
-    by: By = None,
-    target: Target = DEFAULT,
-) -> None:
+async def pause(*, reason: Reason = NO_REASON, by: By = None, target: Target = DEFAULT) -> None:
     """Pause data conversion; nothing else is affected.
 
     Examples:
@@ -153,11 +146,7 @@ _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete"
 
 
 async def _resolve(
-    collection: str,
-    key: str,
-    action: Literal["retry", "skip", "delete"],
-    by: str,
-    target: Target,
+    collection: str, key: str, action: Literal["retry", "skip", "delete"], by: str, target: Target
 ) -> None:
     client = connect(target)
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)

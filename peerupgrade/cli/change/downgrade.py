@@ -12,7 +12,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, Reason, author
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import plain, print_item, print_message, print_response
+from peerupgrade.cli.terminal.show import plain, print_item, print_message
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
 
@@ -30,9 +30,7 @@ async def plan(version: _Version, /, *, target: Target = DEFAULT) -> int:
     """
     client = connect(target)
     response = await client.plan_downgrade(version=version)
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         _print(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
 
@@ -85,16 +83,16 @@ async def start(
     """
     client = connect(target)
     requested = await client.start_downgrade(version=version, by=author(by), reason=reason)
-    done = await is_lowered(client, requested.downgrades, settled=True) if wait else True
-    if target.as_json:
-        print_response(client)
-    elif not wait:
-        print_message(f"the downgrade to {version} is requested; the master decides in a moment")
-    elif done:
-        print_message(f"all nodes operate at {version}, and the acting version is held")
+    if not wait:
+        message = f"the downgrade to {version} is requested; the master decides in a moment"
+    elif await is_lowered(client, requested.downgrades, settled=True):
+        message = f"all nodes operate at {version}, and the acting version is held"
     else:
-        await print_refusal(client)
-    return ExitCode.OK if done else ExitCode.NOT_SETTLED
+        if not target.printed_json(client):
+            await print_refusal(client)
+        return ExitCode.NOT_SETTLED
+    target.print_outcome(client, message)
+    return ExitCode.OK
 
 
 async def print_refusal(client: Client) -> None:

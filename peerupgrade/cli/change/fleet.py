@@ -9,7 +9,7 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, author
+from peerupgrade.cli.options.author import By, NotedReason, author
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import Output
 from peerupgrade.cli.terminal.show import plain, print_message, print_table, print_value
@@ -28,9 +28,7 @@ async def start(
     *,
     file: _File = _DEFAULT,
     chosen: ChosenStrategy = AS_IT_IS,
-    reason: Annotated[
-        str, Parameter(help="Reason, recorded in the histories.", show_default=False)
-    ] = "",
+    reason: NotedReason = "",
     by: By = None,
     output: Output = "table",
 ) -> int:

@@ -12,7 +12,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, NotedReason, Reason, author
 from peerupgrade.cli.options.strategy import warn_of_zones
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import print_response, print_staleness, print_table
+from peerupgrade.cli.terminal.show import print_staleness, print_table
 
 _Period: TypeAlias = Annotated[
     str, Parameter(help="First and last day, for example 2026-12-20..2027-01-04.")
@@ -21,12 +21,7 @@ _Period: TypeAlias = Annotated[
 
 @command("freeze add", responds="add_freeze")
 async def add(
-    period: _Period,
-    /,
-    *,
-    reason: Reason,
-    by: By = None,
-    target: Target = DEFAULT,
+    period: _Period, /, *, reason: Reason, by: By = None, target: Target = DEFAULT
 ) -> None:
     """Upgrade nothing in a period.
 
@@ -56,12 +51,7 @@ async def list_(*, target: Target = DEFAULT) -> None:
 
 @command("freeze remove", responds="remove_freeze")
 async def remove(
-    period: _Period,
-    /,
-    *,
-    reason: NotedReason = "",
-    by: By = None,
-    target: Target = DEFAULT,
+    period: _Period, /, *, reason: NotedReason = "", by: By = None, target: Target = DEFAULT
 ) -> None:
     """Remove a freeze.
 
@@ -74,8 +64,7 @@ async def remove(
 
 def _show(target: Target, client: Client, cluster: ClusterRecord) -> None:
     """Print all freezes, as the cluster has them now."""
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     print_staleness(cluster)
     if cluster.freezes:

@@ -48,12 +48,7 @@ async def hold(
 
 
 @command("release", responds="release")
-async def release(
-    *,
-    reason: NotedReason = "",
-    by: By = None,
-    target: Target = DEFAULT,
-) -> None:
+async def release(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
     """Release the hold, so that the acting version can rise.
 
     Examples:

@@ -15,7 +15,7 @@ from peerupgrade.api.structs.status import Output, OutputLine
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll
-from peerupgrade.cli.terminal.show import Outage, plain, print_message, print_response
+from peerupgrade.cli.terminal.show import Outage, plain, print_message
 from peerupgrade.errors import NotFoundError, UnavailableError
 
 _PAGE = 1000
@@ -46,8 +46,7 @@ async def logs(
     """
     client = await _client_of(name, target)
     output = await client.output(count=lines)
-    if target.as_json and not follow:
-        print_response(client)
+    if not follow and target.printed_json(client):
         return
     last = _print(output, as_json=target.as_json)
     if follow:

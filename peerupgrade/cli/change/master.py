@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_response
+from peerupgrade.cli.terminal.show import plain
 
 
 @command("master show", responds="cluster")
@@ -18,9 +18,7 @@ async def show(*, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     cluster = await client.cluster()
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         print(f"{plain(cluster.master)} (epoch {cluster.epoch})")
 
 

@@ -9,7 +9,7 @@ from cyclopts import Parameter
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, author
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_pairs, print_response
+from peerupgrade.cli.terminal.show import plain, print_pairs
 from peerupgrade.errors import ExitCode, NotFoundError
 
 
@@ -35,8 +35,6 @@ async def notify(
             "the node has no receiver of notifications",
             hint="set notify_url or notify_command; see peerupgrade guide rollouts",
         )
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         print_pairs((name, plain(why or "accepted")) for name, why in receivers.items())
     return ExitCode.NOT_SETTLED if any(receivers.values()) else ExitCode.OK

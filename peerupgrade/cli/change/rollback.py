@@ -17,11 +17,12 @@ from peerupgrade.cli.change.downgrade import (
     print_refusal,
     verdict_text,
 )
-from peerupgrade.cli.change.upgrade import NodeScope, Wait, finish
+from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, NotedReason, author
+from peerupgrade.cli.options.author import author
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
-from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.options.target import Target, connect
 from peerupgrade.cli.terminal.show import plain, print_message, print_pairs
 from peerupgrade.cli.terminal.words import strategy_text
 from peerupgrade.errors import ConfigError, ExitCode
@@ -32,15 +33,7 @@ from peerupgrade.errors import ConfigError, ExitCode
 class RollbackScope(NodeScope):
     """Options of a rollback beside its version and strategy."""
 
-    yes: Annotated[
-        bool,
-        Parameter(
-            name=("--yes", "-y"),
-            negative="",
-            show_default=False,
-            help="Do not ask for a confirmation.",
-        ),
-    ] = False
+    yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False
 
 
 _EVERY_NODE = RollbackScope()
@@ -53,10 +46,7 @@ async def rollback(
     *,
     chosen: ChosenStrategy = AS_IT_IS,
     scope: RollbackScope = _EVERY_NODE,
-    reason: NotedReason = "",
-    by: By = None,
-    wait: Wait = False,
-    target: Target = DEFAULT,
+    control: Control = DEFAULT_CONTROL,
 ) -> int:
     """Return to an older version, even after the upgrade is complete.
 
@@ -72,27 +62,32 @@ async def rollback(
         peerupgrade rollback 1.0
         peerupgrade rollback 1.0 --yes --soak 1m --reason "2.0 is slow" --wait
     """
-    client = connect(target)
+    client = connect(control)
     skip, strategy = await scope.left_out(client), chosen.given() or None
-    if not target.as_json:
+    if not control.as_json:
         plan = await client.plan_downgrade(
             version=version, install=True, skip=skip, strategy=strategy
         )
         _print(plan)
         if not plan.ok:
             return ExitCode.NOT_SETTLED
-    if not (scope.yes or _is_confirmed(target)):
+    if not (scope.yes or _is_confirmed(control)):
         print_message("nothing was changed")
         return ExitCode.OK
     requested = await client.start_downgrade(
-        version=version, by=author(by), reason=reason, install=True, skip=skip, strategy=strategy
+        version=version,
+        by=author(control.by),
+        reason=control.reason,
+        install=True,
+        skip=skip,
+        strategy=strategy,
     )
     is_decided = requested.downgrade is None  # the acting version was low enough already
     if not (is_decided or await is_lowered(client, requested.downgrades, settled=False)):
         await print_refusal(client)
         return ExitCode.NOT_SETTLED
     upgrade = await client.upgrade()
-    return await finish(target, client, upgrade, f"the rollback to {version} started", wait=wait)
+    return await control.finish(client, upgrade, f"the rollback to {version} started")
 
 
 def _is_confirmed(target: Target) -> bool:

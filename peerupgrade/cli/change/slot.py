@@ -8,21 +8,16 @@ from typing import Annotated, Literal
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.api.client import Client
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.author import By, author
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import print_message, print_response
+from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, RefusedError
 
 _TEMPORARY = ("budget_spent", "slot_taken", "slot_in_use", "unverified")
 
-_Wait = Annotated[
-    bool,
-    Parameter(
-        negative="", show_default=False, help="Wait until the slot can be taken or returned."
-    ),
-]
+_Wait = Annotated[bool, flag("Wait until the slot can be taken or returned.")]
 
 
 @command("slot take", responds="take_slot")
@@ -50,7 +45,7 @@ async def take(
     """
     client, operator = connect(target), author(by)
     await _granted(lambda: client.take_slot(name=name, by=operator, budget=budget), wait=wait)
-    _report(target, client, f"{name} may be taken down")
+    target.print_outcome(client, f"{name} may be taken down")
 
 
 @command("slot return", responds="return_slot")
@@ -59,17 +54,9 @@ async def give_back(
     /,
     *,
     unused: Annotated[
-        bool,
-        Parameter(
-            negative="",
-            show_default=False,
-            help="The node was not taken down, or only for a moment that nobody noticed.",
-        ),
+        bool, flag("The node was not taken down, or only for a moment that nobody noticed.")
     ] = False,
-    gone: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="The node has left and will not return."),
-    ] = False,
+    gone: Annotated[bool, flag("The node has left and will not return.")] = False,
     wait: _Wait = False,
     by: By = None,
     target: Target = DEFAULT,
@@ -87,7 +74,7 @@ async def give_back(
     outcome: Literal["up", "unused", "gone"] = "unused" if unused else "gone" if gone else "up"
     client, operator = connect(target), author(by)
     await _granted(lambda: client.return_slot(name=name, by=operator, outcome=outcome), wait=wait)
-    _report(target, client, f"the slot of {name} is returned")
+    target.print_outcome(client, f"the slot of {name} is returned")
 
 
 async def _granted(request: Callable[[], Awaitable[object]], *, wait: bool) -> None:
@@ -105,10 +92,3 @@ async def _granted(request: Callable[[], Awaitable[object]], *, wait: bool) -> N
         else:
             return
         await next_poll()
-
-
-def _report(target: Target, client: Client, message: str) -> None:
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message(message)

@@ -39,7 +39,6 @@ from peerupgrade.cli.terminal.show import (
     plain,
     print_message,
     print_pairs,
-    print_response,
     print_staleness,
     print_table,
     span,
@@ -48,7 +47,7 @@ from peerupgrade.cli.terminal.words import hold_text, print_blockers, strategy_t
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
 
-Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
+_Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
 
 
@@ -130,6 +129,27 @@ class StartScope(RolloutScope):
 _START_ALL = StartScope()
 
 
+@Parameter(name="*")
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Control(Target):
+    """Options of the commands that start or control a rollout, and can wait for its end."""
+
+    reason: NotedReason = ""
+    wait: _Wait = False
+    by: By = None
+
+    async def finish(self, client: Client, upgrade: Upgrade, message: str) -> int:
+        """Report the result of the command, or wait for the end of the rollout."""
+        if self.wait:
+            print_message(message)
+            return await _wait_for_end(self, client, upgrade)
+        self.print_outcome(client, message)
+        return ExitCode.OK
+
+
+DEFAULT_CONTROL = Control()
+
+
 @command("upgrade start", responds="start_upgrade")
 async def start(
     version: NewVersion,
@@ -137,10 +157,7 @@ async def start(
     *,
     chosen: ChosenStrategy = AS_IT_IS,
     scope: StartScope = _START_ALL,
-    reason: NotedReason = "",
-    wait: Wait = False,
-    by: By = None,
-    target: Target = DEFAULT,
+    control: Control = DEFAULT_CONTROL,
 ) -> int:
     """Upgrade every node to a version, one after the other.
 
@@ -160,11 +177,11 @@ async def start(
         peerupgrade upgrade start 2.0 --budget 25% --window "mon-fri 22:00-05:00"
         peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
     """
-    client = connect(target)
+    client = connect(control)
     upgrade = await client.start_upgrade(
         version=version,
-        by=author(by),
-        reason=reason,
+        by=author(control.by),
+        reason=control.reason,
         lowest_supported=scope.lowest_supported,
         skip=await scope.left_out(client),
         strategy=chosen.given() or None,  # older nodes only know options that are used
@@ -172,7 +189,7 @@ async def start(
     )
     for warning in upgrade.warnings:
         print_message(f"warning: {warning}")
-    return await finish(target, client, upgrade, f"the rollout to {version} started", wait=wait)
+    return await control.finish(client, upgrade, f"the rollout to {version} started")
 
 
 @command("restart", responds="start_task")
@@ -184,10 +201,7 @@ async def restart(
     ] = "restart",
     chosen: ChosenStrategy = AS_IT_IS,
     scope: NodeScope = _ALL_NODES,
-    reason: NotedReason = "",
-    by: By = None,
-    wait: Wait = False,
-    target: Target = DEFAULT,
+    control: Control = DEFAULT_CONTROL,
 ) -> int:
     """Restart all nodes, one after the other, or run a command on each.
 
@@ -200,15 +214,15 @@ async def restart(
         peerupgrade restart --budget 25% --reason "new certificate" --wait
         peerupgrade restart --task reboot --soak 5m
     """
-    client = connect(target)
+    client = connect(control)
     upgrade = await client.start_task(
         task=task,
-        by=author(by),
-        reason=reason,
+        by=author(control.by),
+        reason=control.reason,
         skip=await scope.left_out(client),
         strategy=chosen.given() or None,
     )
-    return await finish(target, client, upgrade, f"the task {task!r} started", wait=wait)
+    return await control.finish(client, upgrade, f"the task {task!r} started")
 
 
 @command("upgrade change", responds="change_upgrade")
@@ -218,7 +232,7 @@ async def change(
     reason: NotedReason = "",
     by: By = None,
     target: Target = DEFAULT,
-) -> int:
+) -> None:
     """Change the strategy of the rollout; options that are not given stay as set.
 
     Examples:
@@ -231,12 +245,12 @@ async def change(
             hint="give --budget, --soak or another one: peerupgrade upgrade change --help",
         )
     client = connect(target)
-    upgrade = await client.change_upgrade(by=author(by), reason=reason, strategy=changes)
-    return await finish(target, client, upgrade, "the rollout is updated")
+    await client.change_upgrade(by=author(by), reason=reason, strategy=changes)
+    target.print_outcome(client, "the rollout is updated")
 
 
 @command("upgrade status", responds="upgrade")
-async def status(*, wait: Wait = False, target: Target = DEFAULT) -> int:
+async def status(*, wait: _Wait = False, target: Target = DEFAULT) -> int:
     """Show the progress of the rollout and the current step of each node.
 
     With --wait the exit code is that of `upgrade start --wait`.
@@ -253,12 +267,7 @@ async def status(*, wait: Wait = False, target: Target = DEFAULT) -> int:
 
 
 @command("upgrade pause", responds="pause_upgrade")
-async def pause(
-    *,
-    reason: Reason = NO_REASON,
-    by: By = None,
-    target: Target = DEFAULT,
-) -> int:
+async def pause(*, reason: Reason = NO_REASON, by: By = None, target: Target = DEFAULT) -> None:
     """Pause the rollout; node upgrades that have started are finished.
 
     The exit code is also 0 if there is none: then no node is taken down either.
@@ -268,39 +277,30 @@ async def pause(
     """
     client = connect(target)
     try:
-        upgrade = await client.pause_upgrade(by=author(by), reason=reason)
+        await client.pause_upgrade(by=author(by), reason=reason)
     except RefusedError as error:
         if error.rule != Rule.NO_ROLLOUT:
             raise
-        message = "no rollout is under way, so there is nothing to pause"
-        return await finish(target, client, await client.upgrade(), message)
-    return await finish(target, client, upgrade, "the rollout is paused")
+        await client.upgrade()  # the response for -o json
+        target.print_outcome(client, "no rollout is under way, so there is nothing to pause")
+    else:
+        target.print_outcome(client, "the rollout is paused")
 
 
 @command("upgrade resume", responds="resume_upgrade")
-async def resume(
-    *, reason: NotedReason = "", wait: Wait = False, by: By = None, target: Target = DEFAULT
-) -> int:
+async def resume(*, control: Control = DEFAULT_CONTROL) -> int:
     """Resume a paused rollout.
 
     Examples:
         peerupgrade upgrade resume --wait
     """
-    client = connect(target)
-    upgrade = await client.resume_upgrade(by=author(by), reason=reason)
-    return await finish(target, client, upgrade, "the rollout is resumed", wait=wait)
+    client = connect(control)
+    upgrade = await client.resume_upgrade(by=author(control.by), reason=control.reason)
+    return await control.finish(client, upgrade, "the rollout is resumed")
 
 
 @command("upgrade retry", responds="retry_node")
-async def retry(
-    name: NodeName,
-    /,
-    *,
-    reason: NotedReason = "",
-    wait: Wait = False,
-    by: By = None,
-    target: Target = DEFAULT,
-) -> int:
+async def retry(name: NodeName, /, *, control: Control = DEFAULT_CONTROL) -> int:
     """Retry the failed or interrupted step on one node.
 
     If the rollout has left the node out because of it, the node is upgraded after all.
@@ -308,22 +308,13 @@ async def retry(
     Examples:
         peerupgrade upgrade retry n2
     """
-    client = connect(target)
-    upgrade = await client.retry_node(name=name, by=author(by), reason=reason)
-    return await finish(target, client, upgrade, f"{name} retries the step", wait=wait)
+    client = connect(control)
+    upgrade = await client.retry_node(name=name, by=author(control.by), reason=control.reason)
+    return await control.finish(client, upgrade, f"{name} retries the step")
 
 
 @command("upgrade skip", responds="skip_node")
-async def skip_(
-    name: NodeName,
-    /,
-    *,
-    now: _Now = False,
-    reason: NotedReason = "",
-    wait: Wait = False,
-    by: By = None,
-    target: Target = DEFAULT,
-) -> int:
+async def skip_(name: NodeName, /, *, now: _Now = False, control: Control = DEFAULT_CONTROL) -> int:
     """Leave a node out of the rollout; it keeps its installed version.
 
     If the node is down, it comes back once its current step has ended.
@@ -332,9 +323,11 @@ async def skip_(
         peerupgrade upgrade skip n2 --reason "its disk is full"
         peerupgrade upgrade skip n2 --now
     """
-    client = connect(target)
-    upgrade = await client.skip_node(name=name, by=author(by), reason=reason, now=now)
-    return await finish(target, client, upgrade, f"{name} is skipped", wait=wait)
+    client = connect(control)
+    upgrade = await client.skip_node(
+        name=name, by=author(control.by), reason=control.reason, now=now
+    )
+    return await control.finish(client, upgrade, f"{name} is skipped")
 
 
 @command("upgrade abort", responds="abort_upgrade")
@@ -344,10 +337,7 @@ async def abort(
         bool, flag("Reinstall the previous version on every upgraded node.")
     ] = False,
     now: _Now = False,
-    reason: NotedReason = "",
-    wait: Wait = False,
-    by: By = None,
-    target: Target = DEFAULT,
+    control: Control = DEFAULT_CONTROL,
 ) -> int:
     """End the rollout; nodes that are down come back.
 
@@ -360,21 +350,12 @@ async def abort(
         peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
         peerupgrade upgrade abort --now
     """
-    client = connect(target)
-    upgrade = await client.abort_upgrade(by=author(by), reason=reason, rollback=rollback, now=now)
+    client = connect(control)
+    upgrade = await client.abort_upgrade(
+        by=author(control.by), reason=control.reason, rollback=rollback, now=now
+    )
     message = "the rollback started" if rollback else "the rollout is aborted"
-    return await finish(target, client, upgrade, message, wait=wait)
-
-
-async def finish(
-    target: Target, client: Client, upgrade: Upgrade, message: str, *, wait: bool = False
-) -> int:
-    """Report the result of a command, or wait for the end of the rollout."""
-    if wait:
-        print_message(message)
-        return await _wait_for_end(target, client, upgrade)
-    target.print_outcome(client, message)
-    return ExitCode.OK
+    return await control.finish(client, upgrade, message)
 
 
 # --- waiting --------------------------------------------------------------------------------------
@@ -419,8 +400,7 @@ def _succeeded(ended: EndedRollout | None) -> bool:
 
 
 async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     print_staleness(upgrade)
     state = await headline_text(client, upgrade.blockers, upgrade)

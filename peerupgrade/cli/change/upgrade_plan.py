@@ -22,7 +22,6 @@ from peerupgrade.cli.terminal.show import (
     plain,
     print_item,
     print_pairs,
-    print_response,
     print_staleness,
     print_table,
     span,
@@ -73,9 +72,7 @@ async def plan(
         sample=sample,
         strategy=chosen.given() or None,  # older nodes only know options that are used
     )
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         _print_plan(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
 
@@ -240,16 +237,15 @@ async def rehearse(
     """
     client = connect(target)
     response = await client.rehearse_upgrade(version=version, sample=sample)
-    if target.as_json:
-        print_response(client)
-    elif response.collections:
+    if not target.printed_json(client):
         _print_rehearsals(response.collections)
-    else:
-        print("no shared data")
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
 
 
 def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
+    if not collections:
+        print("no shared data")
+        return
     print_table(
         ("COLLECTION", "TO", "RECORDS", "CONVERT", "SAMPLE", "FAILED", "BACK", "BYTES", "TIME"),
         (

@@ -14,7 +14,7 @@ from peerupgrade.api.structs.upgrade import Timeline, TimelineNode
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.pictures import save_picture
-from peerupgrade.cli.terminal.show import plain, print_response, span
+from peerupgrade.cli.terminal.show import plain, span
 
 _NAME_CHARS_MAX = 20
 # A letter for each kind of part, its style and its meaning.
@@ -54,15 +54,14 @@ async def timeline(
     client = connect(target)
     await save_picture(picture, client.upgrade_picture)
     response = await client.upgrade_timeline()
-    if target.as_json:
-        print_response(client)
-    elif response.title:
+    if not target.printed_json(client):
         _show(response)
-    else:
-        print("there was no rollout")
 
 
 def _show(response: Timeline) -> None:
+    if not response.title:
+        print("there was no rollout")
+        return
     console = Console(highlight=False, markup=False)
     names = [plain(node.name)[:_NAME_CHARS_MAX] for node in response.nodes]
     left = max(map(len, names), default=0) + 2

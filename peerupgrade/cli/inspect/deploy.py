@@ -9,7 +9,7 @@ from cyclopts import Parameter
 from peerupgrade.api.structs.upgrade import Admission, Deployment
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_response
+from peerupgrade.cli.terminal.show import plain
 from peerupgrade.errors import ExitCode
 
 
@@ -31,9 +31,7 @@ async def can_deploy(
     """
     client = connect(target)
     response = await client.can_deploy(version=version, lowest_supported=lowest_supported)
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         _print(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_item, print_response
+from peerupgrade.cli.terminal.show import plain, print_item
 from peerupgrade.errors import ExitCode
 
 
@@ -19,9 +19,7 @@ async def doctor(*, target: Target = DEFAULT) -> int:
     """
     client = connect(target)
     findings = (await client.doctor()).findings
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         for finding in findings or ():
             hint = (f"-> {plain(finding.hint)}",) if finding.hint else ()
             print_item(

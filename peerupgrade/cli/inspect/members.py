@@ -7,7 +7,7 @@ from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.topology import HEADINGS, reachability
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import age, plain, print_response, print_staleness, print_table
+from peerupgrade.cli.terminal.show import age, plain, print_staleness, print_table
 
 
 @command("members", responds="members")
@@ -27,8 +27,7 @@ async def members(*, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     response = await client.members()
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     now_ms = response.now_ms
     print_staleness(response)

@@ -25,7 +25,6 @@ from peerupgrade.cli.terminal.show import (
     plain,
     print_message,
     print_pairs,
-    print_response,
     print_staleness,
     print_table,
     span,
@@ -54,9 +53,7 @@ async def status(
         return await follow(target)
     chosen = choose(target)
     cluster = await chosen.client.cluster()
-    if target.as_json:
-        print_response(chosen.client)
-    else:
+    if not target.printed_json(chosen.client):
         upgrade = await chosen.client.upgrade()
         node = plain(cluster.answered_by)
         name = f"{chosen.cluster}, reported by {node}" if chosen.cluster else f"reported by {node}"
@@ -92,9 +89,7 @@ async def why(*, target: Target = DEFAULT) -> int:
     """
     client = connect(target)
     response = await client.why()
-    if target.as_json:
-        print_response(client)
-    else:
+    if not target.printed_json(client):
         print_staleness(response)
         upgrade = await client.upgrade()
         print_pairs((("state", await headline_text(client, response.blockers, upgrade)),))
@@ -125,8 +120,7 @@ async def history(
     """
     client = connect(target)
     response = await client.history(count=count)
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     print_table(
         ("TIME", "REV", "BY", "CHANGE"),
@@ -165,8 +159,7 @@ async def raises(
     client = connect(target)
     await save_picture(picture, client.raise_picture)
     response = await client.raises()
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     print_table(
         ("TIME", "TO", "NODES", "FLOOR", "RAISED", "SETTLED", "LAST"),

@@ -11,7 +11,6 @@ from peerupgrade.cli.terminal.show import (
     plain,
     print_item,
     print_pairs,
-    print_response,
     print_table,
     span,
 )
@@ -32,8 +31,7 @@ async def topology(*, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     response = await client.topology()
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     for zone in response.zones:
         print_item(f"zone {plain(zone.name)}", ())

@@ -1,18 +1,20 @@
-"""Chooses the node that a command asks, by options that these commands share."""
+"""Chooses the node that a command asks, by options that these commands share.
 
-from __future__ import annotations
+Annotations are not postponed here, because cyclopts would resolve them in the module of a subclass.
+"""
 
 import asyncio
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypeAlias
 
+import msgspec
 from cyclopts import Group, Parameter
 
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find
 from peerupgrade.cli.options.common import flag
-from peerupgrade.cli.terminal.show import print_message, print_response
+from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
 from peerupgrade.texts import variable
@@ -73,11 +75,15 @@ class Target(AskedNode):
         """True if a program reads the output."""
         return self.json or self.output == "json"
 
+    def printed_json(self, client: Client) -> bool:
+        """Print the latest response as the node sent it, if a program reads the output."""
+        if self.as_json:
+            print(msgspec.json.format(client.received, indent=2).decode())
+        return self.as_json
+
     def print_outcome(self, client: Client, message: str) -> None:
         """End a command that changes something: with a message, or the latest response as JSON."""
-        if self.as_json:
-            print_response(client)
-        else:
+        if not self.printed_json(client):
             print_message(message)
 
 

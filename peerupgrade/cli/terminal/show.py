@@ -20,7 +20,6 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from peerupgrade.api.client import Client
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.core.model.names import escape_control_characters
 
@@ -86,11 +85,6 @@ def print_json(value: dict[str, Any]) -> None:
 def print_value(value: object) -> None:
     """Print a declared value as JSON for programs."""
     print_json(msgspec.to_builtins(value))
-
-
-def print_response(client: Client) -> None:
-    """Print the latest response as the node sent it."""
-    print(msgspec.json.format(client.received, indent=2).decode())
 
 
 def print_message(text: str) -> None:
