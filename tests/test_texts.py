@@ -40,7 +40,7 @@ OWN_FILES = {
     "agent/steps/pip.py": "the marker of an installation, and what pip has written",
     "api/discovery.py": "files of running nodes",
     "cli/commands.py": "the list of commands in the package",
-    "cli/look_up/template.py": "templates in the package",
+    "cli/look_up/templates.py": "templates in the package",
     "cli/reference.py": "the guide",
     "cli/run/init.py": "the unit in the package",
     "guide/__init__.py": "the guide",

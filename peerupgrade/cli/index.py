@@ -13,12 +13,12 @@ from peerupgrade.cli.declare import DECLARED, Declared
 # The packages with commands. The most used modules come first, and the others by name.
 _GROUPS: Mapping[str, tuple[str, ...]] = {
     "run": ("node", "init", "demo"),
-    "inspect": ("status", "ui", "watch", "members", "topology"),
+    "inspect": ("status", "live", "members"),
     "change": (
-        *("upgrade_plan", "upgrade", "upgrade_timeline", "logs", "rollback", "fleet"),
-        *("hold", "freeze", "exclude", "slot"),
+        *("upgrade_plan", "upgrade", "upgrade_timeline", "upgrade_logs", "rollback", "fleet"),
+        *("hold_and_freeze", "exclude_and_slot", "shared_data"),
     ),
-    "look_up": ("guide", "man", "settings", "template"),
+    "look_up": ("guide", "man", "templates"),
     "test": ("gates", "load_test", "sim"),
 }
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from inspect import getdoc
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -59,13 +60,12 @@ def _described(kinds: type[Described]) -> str:
 
 def _settings() -> str:
     def paragraphs() -> Iterator[str]:
-        for group in dict.fromkeys(declared.group for declared in DECLARED.values()):
+        for group, found in groupby(DECLARED.values(), lambda declared: declared.group):
             yield f"## {group}"
-            for declared in DECLARED.values():
-                if declared.group == group:
-                    yield f"### `{declared.name}`"
-                    yield declared.description
-                    yield _setting_facts(declared)
+            for declared in found:
+                yield f"### `{declared.name}`"
+                yield declared.description
+                yield _setting_facts(declared)
 
     return "\n\n".join(paragraphs())
 

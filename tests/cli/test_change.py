@@ -8,7 +8,7 @@ import pytest
 from fake_node import HOUR_MS, MEMBERS, NOW_MS, RECORD, V2, FakeNode, serving
 
 from peerupgrade.api.discovery import publish
-from peerupgrade.cli.change import slot
+from peerupgrade.cli.change import exclude_and_slot
 from peerupgrade.core.messages.replies import Resolved
 from peerupgrade.core.messages.requests import (
     ReleaseHold,
@@ -65,7 +65,7 @@ def test_a_slot_is_waited_for_as_long_as_it_may_yet_be_given(run, node, monkeypa
     async def free():
         node.error = None
 
-    monkeypatch.setattr(slot, "next_poll", free)
+    monkeypatch.setattr(exclude_and_slot, "next_poll", free)
     node.error = RefusedError("n1 is down", rule="budget_spent")
     code, _, err = run("slot", "take", "n2", "--wait")
     assert code == 0

@@ -15,8 +15,8 @@ from fake_node import HOLD, MEMBERS, OLDER, RECORD, V2, FakeNode, event, serving
 from peerupgrade.api.discovery import publish
 from peerupgrade.api.structs.status import Event
 from peerupgrade.api.view import Finding
-from peerupgrade.cli.change import logs
-from peerupgrade.cli.inspect import watch
+from peerupgrade.cli.change import upgrade_logs
+from peerupgrade.cli.inspect import live
 from peerupgrade.cli.options.target import _POLL_S
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.record import CompletedUpgrade
@@ -284,7 +284,7 @@ def test_followed_logs_go_on_when_the_agent_has_started_again(run, monkeypatch):
         if len(polls) == 6:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(logs, "next_poll", next_poll)
+    monkeypatch.setattr(upgrade_logs, "next_poll", next_poll)
     with contextlib.ExitStack() as first, contextlib.ExitStack() as second:
         url, _ = first.enter_context(serving(FakeNode()))
         publish("blue", "n1", url, "secret")
@@ -416,8 +416,8 @@ def test_watch_waits_for_its_node_while_others_run_on_the_machine(run, monkeypat
     async def at_once():
         pass
 
-    monkeypatch.setattr(watch, "connect", connect)
-    monkeypatch.setattr(watch, "next_poll", at_once)
+    monkeypatch.setattr(live, "connect", connect)
+    monkeypatch.setattr(live, "next_poll", at_once)
     _, out, err = run("watch", "--node", "n1")
     assert out.count("raised") == 2
     assert err.count("trying again") == 2

@@ -17,7 +17,7 @@ import peerupgrade
 from peerupgrade.api.discovery import directory_of_nodes, publish
 from peerupgrade.cli.options.duration import to_duration
 from peerupgrade.cli.options.target import Target, connect
-from peerupgrade.cli.terminal import show
+from peerupgrade.cli.terminal.values import span
 from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
 from peerupgrade.fleet.clusters import FleetCluster
 from tests.support.values import replace
@@ -162,7 +162,7 @@ def test_help_is_there_at_once():
     ],
 )
 def test_a_span_has_two_units(seconds, text):
-    assert show.span(seconds) == text
+    assert span(seconds) == text
 
 
 # --- which node -----------------------------------------------------------------------------------

@@ -9,10 +9,10 @@ from cyclopts import Parameter
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, Reason, author
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import By, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import plain, print_item, print_message
+from peerupgrade.cli.terminal.show import print_item, print_message
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
 

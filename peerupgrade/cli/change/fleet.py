@@ -9,10 +9,11 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, NotedReason, author
+from peerupgrade.cli.options.common import By, NotedReason, author
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import Output
-from peerupgrade.cli.terminal.show import plain, print_message, print_table, print_value
+from peerupgrade.cli.terminal.show import print_message, print_table, print_value
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
 from peerupgrade.fleet.clusters import Fleet, FleetState, read_fleet, state_of
 from peerupgrade.fleet.rolling import Order, roll_fleet

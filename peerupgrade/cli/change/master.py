@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain
+from peerupgrade.cli.terminal.values import plain
 
 
 @command("master show", responds="cluster")

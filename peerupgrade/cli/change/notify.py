@@ -7,9 +7,10 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, author
+from peerupgrade.cli.options.common import By, author
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import plain, print_pairs
+from peerupgrade.cli.terminal.show import print_pairs
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode, NotFoundError
 
 

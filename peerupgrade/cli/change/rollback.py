@@ -11,20 +11,15 @@ from cyclopts import Parameter
 
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan
-from peerupgrade.cli.change.downgrade import (
-    is_lowered,
-    print_obstacles,
-    print_refusal,
-    verdict_text,
-)
+from peerupgrade.cli.change import downgrade
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import author
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import author, flag
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
 from peerupgrade.cli.options.target import Target, connect
-from peerupgrade.cli.terminal.show import plain, print_message, print_pairs
-from peerupgrade.cli.terminal.words import strategy_text
+from peerupgrade.cli.terminal.descriptions import strategy_text
+from peerupgrade.cli.terminal.show import print_message, print_pairs
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ConfigError, ExitCode
 
 
@@ -83,8 +78,8 @@ async def rollback(
         strategy=strategy,
     )
     is_decided = requested.downgrade is None  # the acting version was low enough already
-    if not (is_decided or await is_lowered(client, requested.downgrades, settled=False)):
-        await print_refusal(client)
+    if not (is_decided or await downgrade.is_lowered(client, requested.downgrades, settled=False)):
+        await downgrade.print_refusal(client)
         return ExitCode.NOT_SETTLED
     upgrade = await client.upgrade()
     return await control.finish(client, upgrade, f"the rollback to {version} started")
@@ -99,14 +94,14 @@ def _is_confirmed(target: Target) -> bool:
 
 def _print(plan: DowngradePlan) -> None:
     print_pairs(_lines(plan))
-    print_obstacles(plan)
+    downgrade.print_obstacles(plan)
     if plan.ok:
         print()
 
 
 def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     version = plain(plan.version)
-    yield "rollback", f"to {version}: {verdict_text(plan)}"
+    yield "rollback", f"to {version}: {downgrade.verdict_text(plan)}"
     if plan.ok and plan.lowers:
         yield "at once", f"all nodes behave as {version}, no longer as {plain(plan.acting)}"
     if plan.order:

@@ -13,8 +13,7 @@ from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import NO_REASON, By, NotedReason, Reason, author
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
 from peerupgrade.cli.options.strategy import (
     AS_IT_IS,
     UNCHANGED,
@@ -23,27 +22,16 @@ from peerupgrade.cli.options.strategy import (
     NewVersion,
 )
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect, next_poll
-from peerupgrade.cli.terminal.rollout import (
-    Delays,
-    goal_text,
-    has_step,
-    headline_text,
-    rollout_text,
-    short_progress,
-    step_text,
-)
+from peerupgrade.cli.terminal import rollout_progress
+from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
 from peerupgrade.cli.terminal.show import (
     Outage,
-    age,
-    moment,
-    plain,
     print_message,
     print_pairs,
     print_staleness,
     print_table,
-    span,
 )
-from peerupgrade.cli.terminal.words import hold_text, print_blockers, strategy_text
+from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
 
@@ -363,11 +351,14 @@ async def abort(
 
 async def _wait_for_end(target: Target, client: Client, upgrade: Upgrade) -> int:
     """Report progress until the rollout has ended, or an operator must decide."""
-    reported, outage, delays = "", Outage(), Delays()
+    reported, outage, delays = "", Outage(), rollout_progress.Delays()
     is_task = upgrade.rollout is not None and bool(upgrade.rollout.task)
     while upgrade.live is False or (upgrade.rollout is not None and upgrade.rollout.pause is None):
         rollout = upgrade.rollout
-        if rollout is not None and (progress := short_progress(rollout)) != reported:
+        if (
+            rollout is not None
+            and (progress := rollout_progress.short_progress(rollout)) != reported
+        ):
             reported = progress
             print_message(f"{rollout.task or rollout.version}: {progress}")
         for text in delays.lasting(upgrade):
@@ -403,7 +394,7 @@ async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
     if target.printed_json(client):
         return
     print_staleness(upgrade)
-    state = await headline_text(client, upgrade.blockers, upgrade)
+    state = await rollout_progress.headline_text(client, upgrade.blockers, upgrade)
     print_pairs((("state", state), *_pairs(upgrade)))
     if upgrade.rollout is not None:
         _print_members(upgrade.rollout, upgrade)
@@ -431,7 +422,7 @@ def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
                 member.installed,
                 "unreachable" if member.reachable is False else member.membership,
                 member.state.replace("_", " "),
-                step_text(member) if has_step(member) else "",
+                rollout_progress.step_text(member) if rollout_progress.has_step(member) else "",
                 note_on(member),
             )
             for member in rollout.members
@@ -466,8 +457,11 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     now_ms = upgrade.now_ms
     reason = f": {plain(rollout.reason)}" if rollout.reason else ""
     since = age(rollout.started_at_ms, now_ms)
-    yield "rollout", f"{goal_text(rollout)}, by {plain(rollout.by)}{reason}, for {since}"
-    yield "progress", rollout_text(upgrade, rollout)
+    yield (
+        "rollout",
+        f"{rollout_progress.goal_text(rollout)}, by {plain(rollout.by)}{reason}, for {since}",
+    )
+    yield "progress", rollout_progress.rollout_text(upgrade, rollout)
     if rollout.strategy is not None:
         yield "strategy", strategy_text(strategy_of(rollout.strategy), len(rollout.failed))
     if rollout.pause is not None:

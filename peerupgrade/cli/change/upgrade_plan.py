@@ -16,18 +16,9 @@ from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import (
-    age,
-    local_moment,
-    plain,
-    print_item,
-    print_pairs,
-    print_staleness,
-    print_table,
-    span,
-    yes_no,
-)
-from peerupgrade.cli.terminal.words import hold_text, print_blockers, strategy_text
+from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
+from peerupgrade.cli.terminal.show import print_item, print_pairs, print_staleness, print_table
+from peerupgrade.cli.terminal.values import age, counted, local_moment, plain, span, yes_no
 from peerupgrade.errors import ExitCode
 
 _AFTER = {"all": "once all earlier nodes are back", "resume": "after upgrade resume"}
@@ -126,7 +117,7 @@ def _plan_lines(plan: UpgradePlan) -> Iterator[tuple[str, str]]:
     lowest = plan.lowest_supported
     supports = f", which supports {plain(lowest)} and newer" if lowest else ""
     yield "upgrade", f"{plain(plan.acting)} -> {plain(plan.version)}{supports}"
-    yield "verdict", "go" if plan.ok else f"no-go: {_count(len(plan.blockers), 'blocker')} below"
+    yield "verdict", "go" if plan.ok else f"no-go: {counted(len(plan.blockers), 'blocker')} below"
     first = plan.intermediate
     if first is not None and first.exists:
         yield (
@@ -145,9 +136,9 @@ def _plan_lines(plan: UpgradePlan) -> Iterator[tuple[str, str]]:
         names = ", ".join(map(plain, plan.skipped))
         yield "without", f"{names}: the acting version is held back until they have it"
     yield from _zone_lines(plan)
-    for step in plan.steps:
-        nodes = ", ".join(map(plain, step.nodes))
-        yield plain(step.phase), f"{plain(step.version)}: steps of {nodes or '-'}"
+    for migration in plan.steps:
+        nodes = ", ".join(map(plain, migration.nodes))
+        yield plain(migration.phase), f"{plain(migration.version)}: steps of {nodes or '-'}"
     if plan.done == () and plan.order:
         what = f"steps and formats of {plain(plan.version)}"
         yield "unknown", f"{what}: no member has this version yet"
@@ -182,17 +173,13 @@ def _duration_text(plan: UpgradePlan) -> str:
     resumed = ", plus the time until an operator resumes it" if canary else ""
     if plan.turn_s is None:
         waits = f"{span(plan.duration_s)} and " if plan.duration_s else ""
-        upgrades = _count(len(plan.order), "node upgrade")
+        upgrades = counted(len(plan.order), "node upgrade")
         return f"{waits}{upgrades}{resumed}; there is no earlier rollout to estimate them from"
     end = ""
     if plan.starts_at_ms is not None and plan.duration_s is not None and not canary:
         end = f", until {local_moment(plan.starts_at_ms + round(plan.duration_s * 1000))}"
     about = f"about {span(plan.duration_s)}{end}{resumed}"
     return f"{about}; a node upgrade took {span(plan.turn_s)} in the last rollout"
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def _notes(node: PlannedNode) -> Iterator[str]:
@@ -208,13 +195,13 @@ def _print_conversions(collections: Sequence[PlannedConversion]) -> None:
     rehearsed = [one.rehearsal for one in collections if one.rehearsal is not None]
     if rehearsed:
         _print_rehearsals(rehearsed)
-    counted = [one for one in collections if one.rehearsal is None]
-    if counted:
+    others = [one for one in collections if one.rehearsal is None]
+    if others:
         print_table(
             ("COLLECTION", "TO", "RECORDS", "CONVERT", "TIME"),
             (
                 (one.name, one.format, one.records, one.to_convert, span(one.estimated_s))
-                for one in counted
+                for one in others
             ),
         )
 

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-from typing import Annotated
-
-from cyclopts import Parameter
 from rich.console import Console
 from rich.text import Text
 
@@ -13,8 +9,8 @@ from peerupgrade.api.rollout_picture import part_kind
 from peerupgrade.api.structs.upgrade import Timeline, TimelineNode
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.pictures import save_picture
-from peerupgrade.cli.terminal.show import plain, span
+from peerupgrade.cli.terminal.pictures import PictureFile, save_picture
+from peerupgrade.cli.terminal.values import plain, span
 
 _NAME_CHARS_MAX = 20
 # A letter for each kind of part, its style and its meaning.
@@ -35,16 +31,7 @@ _LEGEND = (
 
 
 @command("upgrade timeline", responds="upgrade_timeline")
-async def timeline(
-    *,
-    picture: Annotated[
-        Path | None,
-        Parameter(
-            help="File for a picture of it: SVG, or PNG if its name ends so.", show_default="none"
-        ),
-    ] = None,
-    target: Target = DEFAULT,
-) -> None:
+async def timeline(*, picture: PictureFile = None, target: Target = DEFAULT) -> None:
     """Show the latest rollout over time: each node with its steps, failures and pauses.
 
     Examples:

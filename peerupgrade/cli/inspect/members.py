@@ -1,13 +1,17 @@
-"""The members: `members`."""
+"""The members and their reachability: `members`, `topology`."""
 
 from __future__ import annotations
 
-from peerupgrade.api.structs.members import Member
+from collections.abc import Iterator, Mapping
+
+from peerupgrade.api.structs.members import Member, Reachability, Topology
 from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.inspect.topology import HEADINGS, reachability
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import age, plain, print_staleness, print_table
+from peerupgrade.cli.terminal.show import print_item, print_pairs, print_staleness, print_table
+from peerupgrade.cli.terminal.values import age, plain, span
+
+_GOSSIP_HEADINGS = ("GOSSIP", "LAST SEEN", "RTT MS", "GOSSIP ADDRESS")
 
 
 @command("members", responds="members")
@@ -48,8 +52,8 @@ async def members(*, target: Target = DEFAULT) -> None:
     )
     if any(member.gossip_state for member in response.members):
         print()
-        rows = ((member.name, *reachability(member)) for member in response.members)
-        print_table(("NAME", *HEADINGS), rows)
+        rows = ((member.name, *_reachability(member)) for member in response.members)
+        print_table(("NAME", *_GOSSIP_HEADINGS), rows)
         print()
     for one in response.excluded:
         ago = age(one.at_ms, now_ms)
@@ -72,3 +76,60 @@ def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:
     restarts = member.health.restarts if member.health is not None else 0
     restarted = f", restarts: {restarts}" if restarts else ""
     return f"{state}{since}{restarted}{', drained' if member.drained else ''}"
+
+
+@command("topology", responds="topology")
+async def topology(*, target: Target = DEFAULT) -> None:
+    """Show the nodes by zone, with their reachability and latency.
+
+    All values come from the gossip of the answering node and need no store. LAST SEEN
+    is the time since the last packet of a node, RTT MS the round-trip time to it.
+
+    Examples:
+        peerupgrade topology
+        peerupgrade topology -o json | jq '.zones[].nodes[] | {name, rtt_ms}'
+    """
+    client = connect(target)
+    response = await client.topology()
+    if target.printed_json(client):
+        return
+    for zone in response.zones:
+        print_item(f"zone {plain(zone.name)}", ())
+        print_table(
+            ("NAME", "INSTALLED", "OPERATING", *_GOSSIP_HEADINGS),
+            (
+                (node.name, node.installed, node.operating, *_reachability(node))
+                for node in zone.nodes
+            ),
+        )
+    for node in (node for zone in response.zones for node in zone.nodes):
+        if node.reported_by:
+            print(
+                f"{plain(node.reported_by)} reported {plain(node.name)} {plain(node.gossip_state)}"
+            )
+    print_pairs(_traffic(response))
+
+
+def _reachability(node: Reachability) -> tuple[object, ...]:
+    """Make the cells under `_GOSSIP_HEADINGS`."""
+    return (
+        node.gossip_state,
+        None if node.last_contact_s is None else span(node.last_contact_s),
+        None if node.rtt_ms is None else f"{node.rtt_ms:.1f}",
+        node.gossip_address,
+    )
+
+
+def _traffic(response: Topology) -> Iterator[tuple[str, str]]:
+    traffic = response.traffic
+    yield "node", f"{plain(response.answered_by)}, gossips at {plain(response.gossip_address)}"
+    yield "sent", f"{plain(traffic.sent)} packets, {plain(traffic.sent_bytes)} bytes"
+    yield "received", f"{plain(traffic.received)} packets"
+    yield "refused", _by_reason(traffic.refused)
+    yield "unsent", _by_reason(traffic.unsent)
+
+
+def _by_reason(counts: Mapping[str, int] | None) -> str:
+    if counts is None:
+        return "-"
+    return ", ".join(f"{count} {plain(reason)}" for reason, count in counts.items()) or "none"

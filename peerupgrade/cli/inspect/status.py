@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -17,20 +16,11 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
-from peerupgrade.cli.terminal.pictures import save_picture
-from peerupgrade.cli.terminal.rollout import goal_text, headline_text, short_progress
-from peerupgrade.cli.terminal.show import (
-    age,
-    moment,
-    plain,
-    print_message,
-    print_pairs,
-    print_staleness,
-    print_table,
-    span,
-    yes_no,
-)
-from peerupgrade.cli.terminal.words import hold_text, print_blockers, progress_bar, progress_text
+from peerupgrade.cli.terminal import descriptions
+from peerupgrade.cli.terminal.pictures import PictureFile, save_picture
+from peerupgrade.cli.terminal.rollout_progress import goal_text, headline_text, short_progress
+from peerupgrade.cli.terminal.show import print_message, print_pairs, print_staleness, print_table
+from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
 from peerupgrade.core.model.history import change_text
 from peerupgrade.errors import ExitCode
 
@@ -48,9 +38,9 @@ async def status(
         peerupgrade status --cluster blue -o json
     """
     if watch and not target.as_json and sys.stdout.isatty():
-        from peerupgrade.cli.inspect.top import follow
+        from peerupgrade.cli.inspect.top import show_live_screen
 
-        return await follow(target)
+        return await show_live_screen(target)
     chosen = choose(target)
     cluster = await chosen.client.cluster()
     if not target.printed_json(chosen.client):
@@ -93,7 +83,7 @@ async def why(*, target: Target = DEFAULT) -> int:
         print_staleness(response)
         upgrade = await client.upgrade()
         print_pairs((("state", await headline_text(client, response.blockers, upgrade)),))
-        print_blockers(response.blockers or (), response.now_ms, apart=True)
+        descriptions.print_blockers(response.blockers or (), response.now_ms, apart=True)
         if response.blockers == ():
             print("no blockers")
         refused = response.refused_notifications
@@ -137,17 +127,7 @@ async def history(
 
 
 @command("raises", responds="raises")
-async def raises(
-    *,
-    picture: Annotated[
-        Path | None,
-        Parameter(
-            help="File for a picture of the latest one: SVG, or PNG if its name ends so.",
-            show_default="none",
-        ),
-    ] = None,
-    target: Target = DEFAULT,
-) -> None:
+async def raises(*, picture: PictureFile = None, target: Target = DEFAULT) -> None:
     """Show how long each part of the latest raises took, and draw one.
 
     FLOOR is the time until every member had acknowledged the raise, RAISED until the
@@ -197,20 +177,20 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str
     yield "acting", f"{plain(cluster.acting)}{raising}"
     yield "data", plain(cluster.data)
     for collection in cluster.collections or ():
-        yield f"data {plain(collection.name)}", progress_text(collection)
-    for step in cluster.steps or ():
-        yield plain(step.phase), _step_text(step)
+        yield f"data {plain(collection.name)}", descriptions.progress_text(collection)
+    for migration in cluster.steps or ():
+        yield plain(migration.phase), _migration_text(migration)
     if cluster.data_pause is not None:
-        yield "paused", f"conversion: {hold_text(cluster.data_pause, now_ms)}"
+        yield "paused", f"conversion: {descriptions.hold_text(cluster.data_pause, now_ms)}"
     yield "settled", yes_no(cluster.settled)
     yield "master", f"{plain(cluster.master)} (epoch {cluster.epoch})"
     yield from _upgrade_lines(cluster, now_ms)
     if upgrade.rollout is not None:
         yield "rollout", f"{goal_text(upgrade.rollout)}: {short_progress(upgrade.rollout)}"
         if upgrade.rollout.pause is not None:
-            yield "paused", hold_text(upgrade.rollout.pause, now_ms)
+            yield "paused", descriptions.hold_text(upgrade.rollout.pause, now_ms)
     if cluster.hold is not None:
-        yield "hold", hold_text(cluster.hold, now_ms)
+        yield "hold", descriptions.hold_text(cluster.hold, now_ms)
     for freeze in cluster.freezes:
         yield "freeze", f"{plain(freeze.period)}: {plain(freeze.reason)} ({plain(freeze.by)})"
     yield "members", _members_text(cluster)
@@ -238,13 +218,14 @@ def _upgrade_lines(cluster: Cluster, now_ms: int | None) -> Iterator[tuple[str, 
         )
 
 
-def _step_text(step: StepProgress) -> str:
-    """Describe the progress of one step."""
-    parts = [f"{plain(step.version)} {plain(step.name)}: {progress_bar(step.progress)}"]
-    if step.failure:
-        parts.append(f"failed: {plain(step.failure)}")
-    elif step.remaining_s is not None:
-        parts.append(f"about {span(step.remaining_s)} left")
+def _migration_text(migration: StepProgress) -> str:
+    """Describe the progress of one migration."""
+    bar = descriptions.progress_bar(migration.progress)
+    parts = [f"{plain(migration.version)} {plain(migration.name)}: {bar}"]
+    if migration.failure:
+        parts.append(f"failed: {plain(migration.failure)}")
+    elif migration.remaining_s is not None:
+        parts.append(f"about {span(migration.remaining_s)} left")
     return ", ".join(parts)
 
 

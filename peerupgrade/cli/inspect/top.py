@@ -25,14 +25,9 @@ from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.target import Target, choose
-from peerupgrade.cli.terminal.rollout import goal_text, has_step, rollout_text, step_text
-from peerupgrade.cli.terminal.show import age, moment, plain, span
-from peerupgrade.cli.terminal.words import (
-    concern_lines,
-    concern_title,
-    hold_text,
-    progress_text,
-)
+from peerupgrade.cli.terminal import descriptions
+from peerupgrade.cli.terminal.rollout_progress import goal_text, has_step, rollout_text, step_text
+from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 
 _INTERVAL_S = 1.0
@@ -57,7 +52,7 @@ class Answers:
     at_s: float
 
 
-async def follow(target: Target) -> int:
+async def show_live_screen(target: Target) -> int:
     """Show the screen until interrupted.
 
     Raises:
@@ -160,10 +155,10 @@ def _cluster_lines(cluster: Cluster) -> Iterator[Text]:
         (f"   {plain(cluster.answered_by)} at {moment(cluster.now)[11:]}", _DIM),
     )
     if cluster.hold is not None:
-        yield _pair("held", hold_text(cluster.hold, cluster.now_ms), _BUSY)
+        yield _pair("held", descriptions.hold_text(cluster.hold, cluster.now_ms), _BUSY)
     for one in cluster.collections or ():
         if one.to_convert or one.parked:
-            yield _pair(f"data {plain(one.name)}", progress_text(one))
+            yield _pair(f"data {plain(one.name)}", descriptions.progress_text(one))
 
 
 def _rollout_lines(answers: Answers) -> Iterator[Text]:
@@ -187,8 +182,10 @@ def _pair(name: str, value: str, style: str = "") -> Text:
 
 def _blockers(why: Why) -> Iterator[RenderableType]:
     for one in shown_concerns(why.blockers or ()):
-        yield Text(concern_title(one, why.now_ms), style=_BAD if one.urgent else "bold")
-        yield from (Padding(Text(line), (0, 0, 0, 4)) for line in concern_lines(one))
+        yield Text(
+            descriptions.concern_title(one, why.now_ms), style=_BAD if one.urgent else "bold"
+        )
+        yield from (Padding(Text(line), (0, 0, 0, 4)) for line in descriptions.concern_lines(one))
 
 
 # --- members --------------------------------------------------------------------------------------

@@ -2,10 +2,26 @@
 
 from __future__ import annotations
 
+import getpass
+import os
+import socket
 from typing import Annotated, Any, TypeAlias
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
+
+By: TypeAlias = Annotated[
+    str | None, Parameter(help="Operator to record.", show_default="USER@HOST")
+]
+
+# Given with what lasts until an operator ends it, and with everything else.
+Reason: TypeAlias = Annotated[
+    str, Parameter(help="Reason, shown by `status` and `why`.", show_default=False)
+]
+NotedReason: TypeAlias = Annotated[
+    str, Parameter(help="Reason, recorded in the history.", show_default=False)
+]
+NO_REASON = "no reason given"  # in an emergency; nodes refuse an empty one
 
 
 def flag(text: str, **more: Any) -> Parameter:
@@ -22,3 +38,14 @@ Processes: TypeAlias = Annotated[
         show_default="one per core",
     ),
 ]
+
+
+def author(by: str | None) -> str:
+    """Return the given author, or the user and machine."""
+    if by is not None:
+        return by
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):  # a container may run as any user ID
+        user = str(os.getuid())
+    return f"{user}@{socket.gethostname()}"

@@ -11,7 +11,8 @@ from cyclopts import Parameter
 
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.options.duration import DURATION
-from peerupgrade.cli.terminal.show import print_message, with_offset
+from peerupgrade.cli.terminal.show import print_message
+from peerupgrade.cli.terminal.values import with_offset
 from peerupgrade.core.calendar.zones import zone_hint
 from peerupgrade.core.model.rollout_options import OPTIONS, parse_options, portable_options
 from peerupgrade.declarations import Declaration

@@ -6,11 +6,22 @@ import os
 from collections.abc import Awaitable, Callable
 from importlib.util import find_spec
 from pathlib import Path
+from typing import Annotated, TypeAlias
+
+from cyclopts import Parameter
 
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
 
 _PNG_ZOOM = 2  # pixels per unit of the picture, for screens with a high resolution
+
+PictureFile: TypeAlias = Annotated[
+    Path | None,
+    Parameter(
+        help="File for a picture of the latest one: SVG, or PNG if its name ends so.",
+        show_default="none",
+    ),
+]
 
 
 def check_picture(path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Permission to take a node down: `slot take`, `slot return`."""
+"""Members that are taken out: `exclude`, `slot take`, `slot return`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, author
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import By, author, flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect, next_poll
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, RefusedError
@@ -20,8 +19,34 @@ _TEMPORARY = ("budget_spent", "slot_taken", "slot_in_use", "unverified")
 _Wait = Annotated[bool, flag("Wait until the slot can be taken or returned.")]
 
 
+@command("exclude", responds="exclude")
+async def exclude(
+    name: NodeName,
+    /,
+    *,
+    reason: Annotated[str, Parameter(help="Reason, shown to every operator.")],
+    by: By = None,
+    confirm_stopped: Annotated[bool, flag("Confirm that its process no longer runs.")] = False,
+    target: Target = DEFAULT,
+) -> None:
+    """Remove a member that will not return, so that the upgrade can finish.
+
+    Its process must have stopped, or it could continue to operate at the old
+    version. A member with a lease stops by itself; for any other one, confirm that
+    it has stopped.
+
+    Examples:
+        peerupgrade exclude n3 --confirm-stopped --reason "its disk is broken"
+    """
+    client = connect(target)
+    await client.exclude(name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped)
+    target.print_outcome(
+        client, f"{name} is excluded; if it is started again, it joins as a new member"
+    )
+
+
 @command("slot take", responds="take_slot")
-async def take(
+async def take_slot(
     name: NodeName,
     /,
     *,
@@ -49,7 +74,7 @@ async def take(
 
 
 @command("slot return", responds="return_slot")
-async def give_back(
+async def return_slot(
     name: NodeName,
     /,
     *,

@@ -8,15 +8,11 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import NO_REASON, By, NotedReason, Reason, author
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import (
-    plain,
-    print_message,
-    print_pairs,
-)
-from peerupgrade.cli.terminal.words import progress_text, repartition_text
+from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
+from peerupgrade.cli.terminal.show import print_message, print_pairs
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 
 _Collection = Annotated[str, Parameter(help="Name of the collection.")]

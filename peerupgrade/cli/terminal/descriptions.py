@@ -8,7 +8,8 @@ from peerupgrade.api.concerns import find_concerns
 from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
 from peerupgrade.api.structs.status import Blocker, Hold, Repartition
-from peerupgrade.cli.terminal.show import age, moment, plain, print_item, span
+from peerupgrade.cli.terminal.show import print_item
+from peerupgrade.cli.terminal.values import age, counted, moment, plain, span
 from peerupgrade.core.calendar.windows import with_zones
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, OnUnhealthy, Strategy, to_options
@@ -95,10 +96,10 @@ def strategy_text(strategy: Strategy, failed: int = 0) -> str:
 
 def _options(strategy: Strategy, failed: int) -> Iterator[str]:
     share = strategy.budget_percent
-    count = f"{share}% of the nodes" if share else _nodes(strategy.budget)
+    count = f"{share}% of the nodes" if share else counted(strategy.budget, "node")
     yield f"at most {count} down{' in one zone' if strategy.one_zone else ''}"
     if strategy.canary:
-        yield f"pause after {_nodes(strategy.canary)}"
+        yield f"pause after {counted(strategy.canary, 'node')}"
     if strategy.order_by:
         yield f"by the label {strategy.order_by}"
     for name, value in to_options(strategy).items():
@@ -112,7 +113,3 @@ def _options(strategy: Strategy, failed: int) -> Iterator[str]:
     if strategy.failures:
         yield f"{failed} of {strategy.failures} tolerated failures"
     yield _ON_UNHEALTHY[strategy.on_unhealthy]
-
-
-def _nodes(count: int) -> str:
-    return f"{count} node{'' if count == 1 else 's'}"

@@ -8,8 +8,8 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.concerns import find_concerns, make_headline
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
-from peerupgrade.cli.terminal.show import plain, span
-from peerupgrade.cli.terminal.words import concern_lines, progress_bar
+from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
+from peerupgrade.cli.terminal.values import plain, span
 
 _LASTING_REPORTS = 2
 

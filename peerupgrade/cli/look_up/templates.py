@@ -1,20 +1,50 @@
-"""Files to start a deployment from: `template`."""
+"""Files to start from: `settings`, `template`."""
 
 from __future__ import annotations
 
 import gzip
 import io
+import json
 import sys
 import tarfile
 from importlib.resources import as_file, files
+from itertools import groupby
+from textwrap import fill
 from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.agent.configuration import DECLARED
 from peerupgrade.cli.declare import command
+from peerupgrade.declarations import expected
 from peerupgrade.errors import ConfigError, NotFoundError
 
+_COLUMNS = 80
 _CHART = "chart.tgz"
+
+
+@command("settings")
+def settings() -> None:
+    """Print every setting of a node as a TOML file to start from.
+
+    Each setting has its description, bounds and default.
+
+    Examples:
+        peerupgrade settings > peerupgrade.toml
+    """
+    print("# Settings of `peerupgrade node`. Remove the # before a setting to change it.")
+    for group, found in groupby(DECLARED.values(), lambda declared: declared.group):
+        print(f"\n\n## {group}")
+        for declared in found:
+            values = expected(declared.kind)
+            words = declared.description
+            if values != "text":
+                words += f" Value: {values}."
+            if declared.default in ("", None) and declared.default_text:
+                words += f" Default: {declared.default_text}."
+            comment = fill(words, _COLUMNS, initial_indent="# ", subsequent_indent="# ")
+            default = "" if declared.default is None else declared.default
+            print(f"\n{comment}\n#{declared.name} = {json.dumps(default)}")
 
 
 @command("template")

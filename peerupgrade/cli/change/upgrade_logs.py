@@ -15,7 +15,8 @@ from peerupgrade.api.structs.status import Output, OutputLine
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll
-from peerupgrade.cli.terminal.show import Outage, plain, print_message
+from peerupgrade.cli.terminal.show import Outage, print_message
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import NotFoundError, UnavailableError
 
 _PAGE = 1000

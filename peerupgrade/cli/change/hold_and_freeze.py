@@ -1,0 +1,128 @@
+"""Holds and freezes: `hold`, `release`, `freeze add`, `freeze list`, `freeze remove`."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Annotated, TypeAlias
+
+from cyclopts import Parameter
+
+from peerupgrade.api.client import Client
+from peerupgrade.api.structs.status import ClusterRecord
+from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import By, NotedReason, Reason, author
+from peerupgrade.cli.options.duration import DURATION
+from peerupgrade.cli.options.strategy import warn_of_zones
+from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.terminal.show import print_staleness, print_table
+from peerupgrade.cli.terminal.values import moment, plain
+
+_Period: TypeAlias = Annotated[
+    str, Parameter(help="First and last day, for example 2026-12-20..2027-01-04.")
+]
+
+
+@command("hold", responds="hold")
+async def hold(
+    *,
+    reason: Reason,
+    for_: Annotated[
+        timedelta | None,
+        DURATION,
+        Parameter(
+            name="--for",
+            help="Duration, for example 2h or 1h30m.",
+            show_default="until released",
+        ),
+    ] = None,
+    by: By = None,
+    target: Target = DEFAULT,
+) -> None:
+    """Hold back the acting version; software can still be installed.
+
+    The hold is acknowledged once no failover of the store can lose it.
+
+    Examples:
+        peerupgrade hold --reason "month-end closing" --for 2h
+    """
+    client = connect(target)
+    for_s = None if for_ is None else for_.total_seconds()
+    cluster = await client.hold(by=author(by), reason=reason, for_s=for_s)
+    until = cluster.hold.until if cluster.hold is not None else None
+    end = moment(until) if until else "it is released"
+    target.print_outcome(
+        client, f"the acting version is held at {plain(cluster.acting)} until {end}"
+    )
+
+
+@command("release", responds="release")
+async def release(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
+    """Release the hold, so that the acting version can rise.
+
+    Examples:
+        peerupgrade release
+    """
+    client = connect(target)
+    await client.release(by=author(by), reason=reason)
+    target.print_outcome(client, "the hold is released")
+
+
+@command("freeze add", responds="add_freeze")
+async def add_freeze(
+    period: _Period, /, *, reason: Reason, by: By = None, target: Target = DEFAULT
+) -> None:
+    """Upgrade nothing in a period.
+
+    No rollout takes a node down in it, and the acting version does not rise. Node upgrades
+    that have begun are finished, and rollbacks are always possible. A period that ends on a
+    date includes that day. It is in UTC, unless a time zone follows.
+
+    Examples:
+        peerupgrade freeze add 2026-12-20..2027-01-04 --reason holidays
+        peerupgrade freeze add "2026-11-27..2026-11-30 Europe/Berlin" --reason sales
+    """
+    warn_of_zones(period)
+    client = connect(target)
+    _show_freezes(
+        target, client, await client.add_freeze(period=period, by=author(by), reason=reason)
+    )
+
+
+@command("freeze list", responds="cluster")
+async def list_freezes(*, target: Target = DEFAULT) -> None:
+    """List the freezes.
+
+    Examples:
+        peerupgrade freeze list
+    """
+    client = connect(target)
+    _show_freezes(target, client, await client.cluster())
+
+
+@command("freeze remove", responds="remove_freeze")
+async def remove_freeze(
+    period: _Period, /, *, reason: NotedReason = "", by: By = None, target: Target = DEFAULT
+) -> None:
+    """Remove a freeze.
+
+    Examples:
+        peerupgrade freeze remove 2026-12-20..2027-01-04
+    """
+    client = connect(target)
+    _show_freezes(
+        target, client, await client.remove_freeze(period=period, by=author(by), reason=reason)
+    )
+
+
+def _show_freezes(target: Target, client: Client, cluster: ClusterRecord) -> None:
+    """Print all freezes, as the cluster has them now."""
+    if target.printed_json(client):
+        return
+    print_staleness(cluster)
+    if cluster.freezes:
+        print_table(
+            ("PERIOD", "BY", "REASON"),
+            ((one.period, one.by, one.reason) for one in cluster.freezes),
+        )
+    else:
+        print("no freezes")
