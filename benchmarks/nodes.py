@@ -19,7 +19,7 @@ from redis.asyncio import Redis
 
 from benchmarks.agents import memory_mib
 from peerupgrade.adapters.redis.connect import RedisLink
-from peerupgrade.agent.node import AgentNode
+from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged
 from peerupgrade.core.messages.replies import Done, Reply

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
-from peerupgrade.agent.programs import STEP_PROGRAMS
+from peerupgrade.agent.command_runs import STEP_PROGRAMS
 from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turns import RunStep, TurnContext
 from peerupgrade.secrecy import masked
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import RunStep, TurnContext
 
 _TIMEOUT_S = 60.0
 

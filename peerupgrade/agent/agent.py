@@ -24,8 +24,13 @@ from urllib.parse import urlsplit
 
 from peerupgrade.adapters.disk import FileDisk, is_in_use, read_state
 from peerupgrade.adapters.listening import ListeningSockets
+from peerupgrade.agent import signals
 from peerupgrade.agent.acting_command import ActingCommand
+from peerupgrade.agent.agent_node import AgentNode, read_labels, with_labels
+from peerupgrade.agent.check_measurements import upgrade_checks
+from peerupgrade.agent.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.configuration import Configuration, read_configuration
+from peerupgrade.agent.descendants import reap_orphans
 from peerupgrade.agent.handover import (
     Handover,
     check_next_agent,
@@ -35,31 +40,18 @@ from peerupgrade.agent.handover import (
 )
 from peerupgrade.agent.health_probes import health_checks, probing, restart_checks, running_version
 from peerupgrade.agent.installed_version import read_installed
-from peerupgrade.agent.label_commands import read_labels, with_labels
 from peerupgrade.agent.launch import name_node
-from peerupgrade.agent.log import start_log
-from peerupgrade.agent.lookup import brought_by, missing_programs, with_lookup
-from peerupgrade.agent.node import AgentNode
-from peerupgrade.agent.notifications import notifying
-from peerupgrade.agent.orphans import reap_orphans
+from peerupgrade.agent.log_and_traces import start_log, tracing
+from peerupgrade.agent.missing_programs import brought_by, missing_programs, with_lookup
+from peerupgrade.agent.notification_senders import notifying
 from peerupgrade.agent.output_log import OUTPUT_LOG
-from peerupgrade.agent.programs import STEP_PROGRAMS
 from peerupgrade.agent.reload import Reload, describe
 from peerupgrade.agent.service_manager import ServiceManager
 from peerupgrade.agent.settings import AgentSettings
-from peerupgrade.agent.signals import (
-    REQUESTS,
-    STOPS,
-    has_lost_terminal,
-    hold_signals,
-    release_signals,
-)
 from peerupgrade.agent.step_commands import step_commands
 from peerupgrade.agent.steps import TurnSteps, load_steps, version_reader, with_commands
 from peerupgrade.agent.supervisor import Supervisor
 from peerupgrade.agent.tasks import with_tasks
-from peerupgrade.agent.traces import tracing
-from peerupgrade.agent.upgrade_checks import upgrade_checks
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.connections import (
@@ -201,6 +193,7 @@ class Agent:
         self.read_versions = read_versions
         self._handover = handover
         self._own = own
+        self.log_format = own.log_format
         self._turn_steps = turn_steps
         self._program: Supervisor | None = None
         if own.run:
@@ -220,11 +213,6 @@ class Agent:
         self._reading = asyncio.Lock()
         self._reloads: set[asyncio.Task[None]] = set()
         self._node: AgentNode
-
-    @property
-    def log_format(self) -> str:
-        """The setting."""
-        return self._own.log_format
 
     async def check(self) -> None:
         """Check whether an agent could start with the settings, or replace the running one.
@@ -414,11 +402,11 @@ class Agent:
 
     def _catch_signals(self) -> None:
         loop = asyncio.get_running_loop()
-        for number in STOPS:
+        for number in signals.STOPS:
             loop.add_signal_handler(number, self._stop, number)
-        for number in REQUESTS:  # they cannot be handled yet
+        for number in signals.REQUESTS:  # they cannot be handled yet
             loop.add_signal_handler(number, self._early_signals.add, number)
-        release_signals()
+        signals.release_signals()
 
     def _stop(self, number: signal.Signals) -> None:
         """Stop in order on the first signal, immediately on the second.
@@ -441,7 +429,7 @@ class Agent:
 
     def _hang_up(self) -> None:
         """Read the installed version again, or stop if the terminal of this process was closed."""
-        if has_lost_terminal():
+        if signals.has_lost_terminal():
             self._stop(signal.SIGHUP)
         else:
             self._in_background(self._read_again)
@@ -488,7 +476,7 @@ class Agent:
             self._signalled.set()
 
     async def _hand_over(self, url: str) -> NoReturn:
-        hold_signals(asyncio.get_running_loop(), stops=self._next_releases_stops)
+        signals.hold_signals(asyncio.get_running_loop(), stops=self._next_releases_stops)
         host, _ = split_address(self.settings.listen) if url else ("", 0)
         listen = f"{host}:{urlsplit(url).port}" if url else ""
         log.info("%s: the installed release of peerupgrade continues", self.settings.name)

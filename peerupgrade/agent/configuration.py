@@ -22,8 +22,8 @@ from typing import Any, get_origin
 from peerupgrade import settings, texts
 from peerupgrade.agent import settings as agent_settings
 from peerupgrade.agent.command_line import split_command
-from peerupgrade.agent.directory import located
 from peerupgrade.agent.settings import AgentSettings, CheckSettings
+from peerupgrade.agent.working_directory import located
 from peerupgrade.compat.names import SETTINGS as OLD_SETTINGS
 from peerupgrade.compat.names import rename_settings
 from peerupgrade.declarations import Declaration, check

@@ -31,6 +31,7 @@ _CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"))
 _POLL_S = (0.01, 0.2)
 _KILL_S = 5.0  # after that, the process hangs in a system call
 _SHOWN = 5
+_REAP_S = 5.0
 
 
 class Descendants:
@@ -204,3 +205,29 @@ def _own_cgroup() -> Path | None:
     own = next((line[3:] for line in lines if line.startswith("0::")), None)
     groups = [root / (own or "").lstrip("/") for root in _CGROUP_ROOTS]
     return next((one for one in groups if own and (one / "cgroup.procs").exists()), None)
+
+
+async def reap_orphans() -> None:
+    """Reap ended processes until cancelled; those that the agent has started are its own to ask.
+
+    When the parent of a process ends, the process belongs to process 1. That must ask for its exit
+    status once it ends, or it stays in the process table, which fills up. An init does this; in a
+    container without one, the agent is process 1.
+    """
+    ended = set[int]()
+    while True:
+        now = await asyncio.to_thread(_ended_children)
+        for pid in now & ended:  # its own are asked at once
+            with suppress(ChildProcessError):
+                os.waitpid(pid, os.WNOHANG)  # noqa: ASYNC222 - it does not block
+        ended = now - ended
+        await asyncio.sleep(_REAP_S)
+
+
+def _ended_children() -> set[int]:
+    found = set[int]()
+    for child in psutil.Process().children():
+        with suppress(psutil.NoSuchProcess):
+            if child.status() == psutil.STATUS_ZOMBIE:
+                found.add(child.pid)
+    return found

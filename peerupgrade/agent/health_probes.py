@@ -8,27 +8,27 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import islice, takewhile
 from pathlib import Path
+from socket import socket
 from typing import TYPE_CHECKING, Any, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
 
 from peerupgrade.adapters.listening import ListeningSockets
+from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.secrecy import masked
 from peerupgrade.settings import is_loopback, split_address
 from peerupgrade.texts import decode, plain
 
 if TYPE_CHECKING:
-    from socket import socket
-
     from aiohttp import ClientResponse
 
-    from peerupgrade.runtime.program.health_checks import HealthCheck
 
-Connect: TypeAlias = "Callable[[tuple[Any, ...]], socket]"
+Connect: TypeAlias = Callable[[tuple[Any, ...]], socket]
 
 _HEALTHY = range(200, 400)
 _PORTS = {"http": 80, "https": 443}
@@ -214,8 +214,6 @@ async def version_by(setting: str, command: str, timeout_s: float) -> str:
     Raises:
         ConfigError: it cannot be run, failed, or printed something else.
     """
-    from peerupgrade.agent.programs import ask_program
-
     text = await ask_program(setting, command, timeout_s=timeout_s, answer="the version")
     return _version_in(text, masked(f"{setting} {command!r}"))
 
@@ -243,6 +241,5 @@ async def _check_address(host: str, port: int) -> None:
 
 
 async def _check_command(command: str, timeout_s: float) -> None:
-    from peerupgrade.agent.programs import ask_program
 
     await ask_program("health_command", command, timeout_s=timeout_s)

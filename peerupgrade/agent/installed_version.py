@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import inspect
-from typing import TYPE_CHECKING
 
+from peerupgrade.agent.configuration import Configuration
 from peerupgrade.agent.health_probes import version_by
 from peerupgrade.agent.packages import package_version
+from peerupgrade.agent.steps import ReadVersion
 from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.texts import plain
-
-if TYPE_CHECKING:
-    from peerupgrade.agent.configuration import Configuration
-    from peerupgrade.agent.steps import ReadVersion
 
 _COMMAND_TIMEOUT_S = 10.0
 

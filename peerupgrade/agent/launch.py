@@ -20,8 +20,8 @@ from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.agent import activation
 from peerupgrade.agent.descendants import Descendants
-from peerupgrade.agent.directory import lost_directory, working_directory
-from peerupgrade.agent.lookup import find_lack, find_program
+from peerupgrade.agent.missing_programs import find_lack, find_program
+from peerupgrade.agent.working_directory import lost_directory, working_directory
 from peerupgrade.errors import ConfigError
 from peerupgrade.tracing import trace_variables
 

@@ -6,8 +6,8 @@ import asyncio
 import os
 from threading import Lock, Thread
 
+from peerupgrade.agent.log_and_traces import STDERR
 from peerupgrade.agent.output_log import OUTPUT_LOG
-from peerupgrade.agent.stderr import STDERR
 from peerupgrade.secrecy import masked
 
 _TAIL_BYTES_MAX = 4096

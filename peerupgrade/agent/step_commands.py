@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from peerupgrade.agent.command_line import check_placeholders
-from peerupgrade.agent.programs import STEP_PROGRAMS, Ran
+from peerupgrade.agent.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
 from peerupgrade.runtime.program.turns import IsStepDone, RunStep, TurnContext

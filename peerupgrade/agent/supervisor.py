@@ -29,19 +29,14 @@ import logging
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from peerupgrade.adapters.clock import BoottimeClock
-from peerupgrade.agent.handover import RunningProgram
-from peerupgrade.agent.left_running import read_left_running, write_left_running
-from peerupgrade.agent.program_run import (
-    SEE_LOG,
-    ProgramRun,
-    ProgramStarter,
-    UnstoppableError,
-)
-from peerupgrade.agent.programs import WRITABLE_HINT
+from peerupgrade.agent.agent_node import AgentNode
+from peerupgrade.agent.command_runs import WRITABLE_HINT
+from peerupgrade.agent.handover import RunningProgram, read_left_running, write_left_running
+from peerupgrade.agent.program_run import SEE_LOG, ProgramRun, ProgramStarter, UnstoppableError
 from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.steps import TurnSteps
 from peerupgrade.agent.succession import Succession
 from peerupgrade.core.membership.health import STEADY_S, Supervision
 from peerupgrade.core.membership.session import NodeState
@@ -49,17 +44,8 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.runtime.program.calling import call
-from peerupgrade.runtime.program.turns import (
-    IsStepDone,
-    ReadInstalled,
-    RunStep,
-    TurnContext,
-    with_timeout,
-)
+from peerupgrade.runtime.program.turns import ReadInstalled, RunStep, TurnContext, with_timeout
 from peerupgrade.runtime.waiters import Waiters, finishes_within
-
-if TYPE_CHECKING:
-    from peerupgrade.agent.node import AgentNode
 
 log = logging.getLogger("peerupgrade")
 
@@ -239,9 +225,7 @@ class Supervisor:
 
     # --- node upgrade -----------------------------------------------------------------------------
 
-    def turn_steps(
-        self, steps: Mapping[str, tuple[RunStep, IsStepDone | None]]
-    ) -> dict[str, tuple[RunStep, IsStepDone | None]]:
+    def turn_steps(self, steps: TurnSteps) -> TurnSteps:
         """Add the restart of the program to the steps of a node upgrade.
 
         Raises:
@@ -276,9 +260,7 @@ class Supervisor:
 
     def _with_verify(self, verify: RunStep) -> RunStep:
         async def run(context: TurnContext) -> str | None:
-            await (
-                self._start_in_turn()
-            )  # a program that an earlier agent restarted has ended with it
+            await self._start_in_turn()  # one that an earlier agent restarted has ended with it
             crashes = self._crashes
             note = await call(verify, context)
             self._check_crashes(crashes)
@@ -406,13 +388,13 @@ class Supervisor:
     async def _run_once(self) -> None:
         """Run the program from its start, or from its adoption, to its end."""
         if self._adopted is not None:
-            await self._follow(self._starter.adopt(self._adopted))
+            await self._watch(self._starter.adopt(self._adopted))
             return
         self._is_starting = True
         try:
             run = await self._start_installed()
             if run is not None:
-                await self._follow(run)
+                await self._watch(run)
         finally:
             self._is_starting = False
             self._check()
@@ -444,13 +426,13 @@ class Supervisor:
             variables["PEERUPGRADE_URL"] = self._url
         return variables
 
-    async def _follow(self, run: ProgramRun) -> None:
+    async def _watch(self, run: ProgramRun) -> None:
         """Wait until the program, or the one that has taken over, exits or has to stop."""
         self._run, self._is_starting = run, False
-        followed = None
+        watched = None
         try:
-            while followed is not self._run:
-                followed = run = self._run
+            while watched is not self._run:
+                watched = run = self._run
                 self._node.program_changed(ProgramState.STARTED)
                 self._log(f"{run.versions[0]} runs as process {run.process.pid}")
                 run.exited.add_done_callback(lambda _task: self._waiters.notify())

@@ -11,17 +11,13 @@ from __future__ import annotations
 import asyncio
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from peerupgrade.agent.programs import STEP_PROGRAMS
-from peerupgrade.agent.steps import REPLACE
+from peerupgrade.agent.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.steps import REPLACE, TurnSteps
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call
-
-if TYPE_CHECKING:
-    from peerupgrade.agent.settings import AgentSettings
-    from peerupgrade.agent.steps import TurnSteps
-    from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turns import TurnContext
 
 RESTART = "restart"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")

@@ -8,7 +8,7 @@ from typing import Any
 
 from aiohttp import ClientError, ClientSession
 
-from peerupgrade.demo.cluster import NEW, DemoCluster, DemoNode
+from peerupgrade.demo.agents import NEW, DemoCluster, DemoNode
 
 _WORKERS = 4
 _NOTES_PER_WORKER = 50

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.demo.cluster import NEW, OLD, DemoCluster
+from peerupgrade.demo.agents import NEW, OLD, DemoCluster
 from peerupgrade.demo.load import LoadGenerator
 from peerupgrade.demo.service import COLLECTION
 
 # Changes that a master commits while an upgrade finishes by itself, in this order.
-_STEPS = ["upgrade began", "floor", "raised", "settled", "converted", "completed"]
+_DECISIONS = ["upgrade began", "floor", "raised", "settled", "converted", "completed"]
 
 
 class Requests(Struct, frozen=True):
@@ -102,8 +102,8 @@ class DemoResult:
         if state.last_upgrade is not None:
             self.upgrade_s = state.last_upgrade.duration_s
         committed = (await cluster.client().history(count=1000)).entries[::-1]
-        entries = [entry for entry in committed if entry.kind in _STEPS]
-        while entries and entries[0].kind != _STEPS[0]:  # from the time before the upgrade
+        entries = [entry for entry in committed if entry.kind in _DECISIONS]
+        while entries and entries[0].kind != _DECISIONS[0]:  # from the time before the upgrade
             entries.pop(0)
         times_ms = {entry.kind: entry.at_ms or 0 for entry in entries}
         self.history = [(entry.kind, entry.by) for entry in entries]
@@ -114,7 +114,7 @@ class DemoResult:
             f"{self.new_format} notes are in the new format": self.new_format == count,
             f"the store counts notes by format as {self.counted}": self.counted == {NEW: count},
             f"the data version is {state.data}": state.data == NEW,
-            f"the history is {self.history}": [kind for kind, _ in self.history] == _STEPS,
+            f"the history is {self.history}": [kind for kind, _ in self.history] == _DECISIONS,
         }
         checks |= {
             f"{node.name} operates at {node.member.operating}": node.member.operating == NEW

@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from peerupgrade.demo.cluster import NEW, DemoCluster, DemoNode
+from peerupgrade.demo.agents import NEW, DemoCluster, DemoNode
 from peerupgrade.demo.load import LoadGenerator
 
 _HEADINGS = ("NODE", "INSTALLED", "OPERATING", "MASTER", "STATE", "SERVICE", "REQUESTS")
@@ -19,7 +19,7 @@ _BLOCKERS_SHOWN = 3
 
 
 class DemoScreen:
-    """Shows steps, and below them the nodes if `live`."""
+    """Shows what happens, and below them the nodes if `live`."""
 
     def __init__(self, cluster: DemoCluster, client: LoadGenerator, *, live: bool) -> None:
         self._cluster = cluster
@@ -31,7 +31,7 @@ class DemoScreen:
             self.shown = Live(get_renderable=self._nodes, console=self._console)
 
     def say(self, text: str) -> None:
-        """Show a step."""
+        """Show a line, with the time since the start."""
         passed_s = time.monotonic() - self._started_s
         self._console.print(Text(f"{passed_s:5.1f} s  {text}"), soft_wrap=True)
 

@@ -8,10 +8,9 @@ Theory of operation: a revision that belongs to an upgrade names its version and
     phase = "expand"  # adds what 2.0 needs; programs with 1.0 do not notice it
     phase = "contract"  # removes what only 1.0 needed
 
-Expansions and backfills are `before` steps: they run before the acting version rises, while all
-programs still use the old columns. Contractions are the last migrations: they run after every
-member has settled, when nothing uses the old columns any longer. The data version rises after
-them.
+Expansions and backfills are `before` migrations: they run before the acting version rises, while
+all programs still use the old columns. Contractions are the last migrations: they run after every
+member has settled, when nothing uses the old columns any longer. The data version rises after them.
 
 Each transaction begins by writing the epoch of the master to a row of `peerupgrade_fence`. The row
 refuses a lower epoch, and its lock makes two masters wait for each other. So a master that was
@@ -30,24 +29,12 @@ from pathlib import Path
 from typing import Any, TypeAlias
 from weakref import WeakKeyDictionary
 
+import sqlalchemy as sa
 from alembic.operations import Operations
 from alembic.runtime.migration import MigrationContext, MigrationStep, RevisionStep
 from alembic.script import Script, ScriptDirectory
 from alembic.script.revision import RevisionError
-from sqlalchemy import (
-    BigInteger,
-    Column,
-    Connection,
-    Engine,
-    MetaData,
-    NullPool,
-    String,
-    Table,
-    create_engine,
-    event,
-    select,
-    text,
-)
+from sqlalchemy import Connection, Engine
 from sqlalchemy.exc import SQLAlchemyError
 
 from peerupgrade.core.data.pace import Pace
@@ -63,14 +50,14 @@ from peerupgrade.runtime.program.steps import StepContext
 # returns the last key of this batch, or None if nothing was left.
 Backfill: TypeAlias = Callable[[Connection, Any, int], Any]
 
-_FENCE = Table(
+_FENCE = sa.Table(
     "peerupgrade_fence",
-    MetaData(),
-    Column("cluster", String(128), primary_key=True),
-    Column("epoch", BigInteger, nullable=False),
+    sa.MetaData(),
+    sa.Column("cluster", sa.String(128), primary_key=True),
+    sa.Column("epoch", sa.BigInteger, nullable=False),
 )
 # A change of a table that waits for a lock makes all later statements wait, and so does a paused
-# master within a transaction. The step fails instead, and is repeated.
+# master within a transaction. The migration fails instead, and is repeated.
 _LIMITS = {
     "postgresql": (
         "SET LOCAL lock_timeout = '1s'",
@@ -82,7 +69,7 @@ _EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
 
 
 class Schema:
-    """Runs the labelled revisions of a directory as steps of the upgrade.
+    """Runs the labelled revisions of a directory as migrations of the upgrade.
 
     Create it before the node starts. `alembic upgrade head` prepares a new database, and leaves the
     contractions of an existing one to the cluster: see `alembic_commands`.
@@ -114,7 +101,7 @@ class Schema:
     ) -> None:
         self.latency = LatencyMeter()
         self._node = node
-        self._engine = create_engine(url, pool_size=1)
+        self._engine = sa.create_engine(url, pool_size=1)
         if self._engine.dialect.is_async:
             driver = self._engine.url.drivername
             raise ConfigError(
@@ -125,11 +112,11 @@ class Schema:
         self._options = dict(configure or {})
         self._name = name
         for (release, phase), revisions in self._labelled().items():
-            step = f"{phase}-{name}" if name else phase
+            stored_name = f"{phase}-{name}" if name else phase
             if phase == EXPAND:
-                register = node.before(release, name=step)
+                register = node.before(release, name=stored_name)
             else:
-                register = node.migration(release, name=step, last=True)
+                register = node.migration(release, name=stored_name, last=True)
             register(partial(self._run, revisions))
         self._checking: asyncio.Task[None] | None = None
         node.on_acting(self._check_contractions)
@@ -170,8 +157,8 @@ class Schema:
 
     def _early(self, acting: str) -> str:
         parse = self._node.scheme.parse
-        # A step may use the other engine at the same time.
-        with create_engine(self._engine.url, poolclass=NullPool).connect() as connection:
+        # A migration may use the other engine at the same time.
+        with sa.create_engine(self._engine.url, poolclass=sa.NullPool).connect() as connection:
             heads = MigrationContext.configure(connection, opts=self._options).get_current_heads()
             known = phases(connection)
         for script in self._with_ancestors(heads) if heads else ():
@@ -183,11 +170,11 @@ class Schema:
 
     # --- expand and contract ----------------------------------------------------------------------
 
-    async def _run(self, revisions: list[str], step: StepContext) -> None:
+    async def _run(self, revisions: list[str], context: StepContext) -> None:
         async with self._database():
             for number, revision in enumerate(revisions, 1):
-                await asyncio.to_thread(self._apply, revision, step.epoch)
-                await step.save(revision, done=number, total=len(revisions))
+                await asyncio.to_thread(self._apply, revision, context.epoch)
+                await context.save(revision, done=number, total=len(revisions))
 
     def _apply(self, revision: str, epoch: int) -> None:
         """Apply a revision and those that it needs, each in a transaction."""
@@ -245,23 +232,23 @@ class Schema:
         """
 
         def register(fill: Backfill) -> Backfill:
-            step_name = name or getattr(fill, "__name__", "")
-            self._node.before(version, name=step_name)(partial(self._fill, fill))
+            stored_name = name or getattr(fill, "__name__", "")
+            self._node.before(version, name=stored_name)(partial(self._fill, fill))
             return fill
 
         return register
 
-    async def _fill(self, fill: Backfill, step: StepContext) -> None:
+    async def _fill(self, fill: Backfill, context: StepContext) -> None:
         pace = Pace(full=self._node.settings.conversion_pace == "full")
         self.latency.set_baseline()
         async with self._database():
             while True:
                 rows, began_s = pace.share_records, time.perf_counter()
-                batch = partial(self._fill_batch, fill, step.epoch, step.checkpoint, rows)
+                batch = partial(self._fill_batch, fill, context.epoch, context.checkpoint, rows)
                 last = await asyncio.to_thread(batch)
                 if last is None:
                     return
-                await step.save(last)
+                await context.save(last)
                 took_s = time.perf_counter() - began_s
                 await asyncio.sleep(pace.pause_s(rows, took_s, self.latency.take()))
 
@@ -284,14 +271,14 @@ class Schema:
         def end(connection: Connection, *_: Any) -> None:
             self.latency.record(time.perf_counter() - connection.info.pop(key))
 
-        event.listen(engine, "before_cursor_execute", begin)
-        event.listen(engine, "after_cursor_execute", end)
+        sa.event.listen(engine, "before_cursor_execute", begin)
+        sa.event.listen(engine, "after_cursor_execute", end)
 
     # --- the fence --------------------------------------------------------------------------------
 
     @asynccontextmanager
     async def _database(self) -> AsyncIterator[None]:
-        """Prepare the database for a step, and close the connection at its end."""
+        """Prepare the database for a migration, and close the connection at its end."""
         await asyncio.to_thread(self._create_fence)
         try:
             yield
@@ -302,7 +289,7 @@ class Schema:
         cluster = self._node.settings.cluster
         with self._engine.begin() as connection:
             _FENCE.create(connection, checkfirst=True)
-            if not connection.execute(select(_FENCE).where(_FENCE.c.cluster == cluster)).all():
+            if not connection.execute(sa.select(_FENCE).where(_FENCE.c.cluster == cluster)).all():
                 connection.execute(_FENCE.insert().values(cluster=cluster, epoch=0))
 
     def _enter(self, connection: Connection, epoch: int) -> None:
@@ -312,7 +299,7 @@ class Schema:
             RefusedError: this master was replaced.
         """
         for limit in _LIMITS.get(connection.dialect.name, ()):
-            connection.execute(text(limit))
+            connection.execute(sa.text(limit))
         cluster = self._node.settings.cluster
         is_newest = (_FENCE.c.cluster == cluster) & (_FENCE.c.epoch <= epoch)
         if not connection.execute(_FENCE.update().where(is_newest).values(epoch=epoch)).rowcount:

@@ -143,7 +143,7 @@ class Backlog:
             return []  # a job that was just recorded may not have been sent yet
         return await self._older(str(record.acting))
 
-    async def _drain(self, step: StepContext) -> None:
+    async def _drain(self, context: StepContext) -> None:
         """Wait until no job of an older version is left.
 
         Raises:
@@ -151,15 +151,15 @@ class Backlog:
         """
         total = 0
         while True:
-            left, note = await self._count_recorded(step.version)
+            left, note = await self._count_recorded(context.version)
             if not left:
-                left, note = await self._count_queued(step.version)
+                left, note = await self._count_queued(context.version)
             if not left:  # a late job may have left its queue meanwhile, and have a record again
-                left, note = await self._count_recorded(step.version)
+                left, note = await self._count_recorded(context.version)
             if not left:
                 return
             total = max(total, left)
-            await step.save({"note": note}, done=total - left, total=total)
+            await context.save({"note": note}, done=total - left, total=total)
             await asyncio.sleep(_COUNT_S)
 
     async def _count_recorded(self, version: str) -> tuple[int, str]:

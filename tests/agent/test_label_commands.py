@@ -2,8 +2,8 @@
 
 import pytest
 
-from peerupgrade.agent import node as agent_node
-from peerupgrade.agent.node import AgentNode
+from peerupgrade.agent import agent_node
+from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import Settings
 from tests.support.waiting import eventually

@@ -10,7 +10,7 @@ import pytest
 
 import peerupgrade
 from peerupgrade.agent import launch
-from peerupgrade.agent.programs import STEP_PROGRAMS, ask_program
+from peerupgrade.agent.command_runs import STEP_PROGRAMS, ask_program
 from peerupgrade.errors import ConfigError
 
 PACKAGE = Path(peerupgrade.__file__).parent
@@ -103,7 +103,7 @@ async def test_a_script_without_a_first_line_is_run_by_sh(tmp_path):
 
 ASKS = """
 import asyncio, sys
-from peerupgrade.agent.programs import ask_program
+from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.errors import ConfigError
 for line in sys.stdin:
     try:

@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peerupgrade.agent import orphans
+from peerupgrade.agent import descendants
 from tests.support.waiting import until, wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="containers run on Linux")
@@ -17,9 +17,9 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="containers run 
 
 @pytest.mark.asyncio
 async def test_an_ended_process_that_nobody_asks_for_is_reaped(monkeypatch):
-    monkeypatch.setattr(orphans, "_INTERVAL_S", 0.1)
+    monkeypatch.setattr(descendants, "_REAP_S", 0.1)
     orphan = os.spawnvp(os.P_NOWAIT, "true", ["true"])
-    reaping = asyncio.create_task(orphans.reap_orphans())
+    reaping = asyncio.create_task(descendants.reap_orphans())
     own = await asyncio.create_subprocess_exec("sh", "-c", "sleep 0.3; exit 3")
     await until(lambda: not psutil.pid_exists(orphan))
     assert await own.wait() == 3

@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from peerupgrade.agent import output_log, program_output
+from peerupgrade.agent.command_runs import StepPrograms
 from peerupgrade.agent.output_log import OutputLog
 from peerupgrade.agent.program_output import Lines
-from peerupgrade.agent.programs import StepPrograms
 from peerupgrade.secrecy import keep_secret
 from tests.support.waiting import until
 

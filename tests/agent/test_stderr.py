@@ -8,8 +8,7 @@ import time
 
 import pytest
 
-from peerupgrade.agent.log import start_log
-from peerupgrade.agent.stderr import Stderr
+from peerupgrade.agent.log_and_traces import Stderr, start_log
 
 LINE = b"x" * 999 + b"\n"
 

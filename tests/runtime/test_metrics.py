@@ -9,7 +9,7 @@ from redis.asyncio import Redis
 
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.agent.node import AgentNode
+from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages.inputs import ProgramState
 

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from importlib.metadata import EntryPoint, entry_points
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from peerupgrade.compat.names import step_method
 from peerupgrade.errors import ConfigError
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import IsStepDone, RunStep, TurnContext
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turns import IsStepDone, RunStep, TurnContext, with_timeout
 
 GROUP = "peerupgrade.steps"
 PREPARE = "prepare"
@@ -23,7 +22,7 @@ REPLACE = "replace"  # a restart that also ends the agent, so only a task needs 
 STEPS = (PREPARE, "drain", "install", "restart", "verify", "undrain")
 
 Loaded: TypeAlias = Mapping[str, Any]  # name of the entry point -> object from its factory
-TurnSteps: TypeAlias = "dict[str, tuple[RunStep, IsStepDone | None]]"
+TurnSteps: TypeAlias = dict[str, tuple[RunStep, IsStepDone | None]]
 ReadVersion: TypeAlias = Callable[[], Awaitable[str] | str]
 
 
@@ -93,8 +92,6 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
     Raises:
         ConfigError: two loaded objects have the same step.
     """
-    from peerupgrade.runtime.program.turns import with_timeout
-
     found: TurnSteps = {}
     if preparing := [name for name, steps in loaded.items() if _has(steps, PREPARE)]:
         run = _prepare_all([loaded[name].prepare for name in preparing])
@@ -115,7 +112,6 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
 
 def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
     """Make one step of several: each prepares its part of a node upgrade."""
-    from peerupgrade.runtime.program.calling import call
 
     async def run(context: TurnContext) -> str:
         notes = [await call(step, context) for step in steps]

@@ -31,6 +31,7 @@ from packaging.utils import canonicalize_version
 
 from peerupgrade.agent.steps import check_options
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.program.turns import TurnContext
 
 if TYPE_CHECKING:
     from lightkube import AsyncClient
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from lightkube.resources.apps_v1 import StatefulSet
     from lightkube.resources.core_v1 import Pod
 
-    from peerupgrade.runtime.program.turns import TurnContext
 
 log = logging.getLogger("peerupgrade")
 

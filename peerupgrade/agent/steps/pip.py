@@ -18,19 +18,16 @@ import shlex
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 from zipfile import ZipFile
 
 from packaging.utils import canonicalize_version
 
+from peerupgrade.agent.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.packages import installed_packages, package_version, packages_of
-from peerupgrade.agent.programs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.steps import check_options
 from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
 from peerupgrade.errors import ConfigError
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turns import TurnContext
 
 log = logging.getLogger("peerupgrade")
 

@@ -7,14 +7,11 @@ import logging
 import shlex
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
-from peerupgrade.agent.programs import STEP_PROGRAMS
+from peerupgrade.agent.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.steps import check_options
 from peerupgrade.errors import ConfigError
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.turns import TurnContext
+from peerupgrade.runtime.program.turns import TurnContext
 
 log = logging.getLogger("peerupgrade")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -9,6 +10,7 @@ from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import AsJson, flag
+from peerupgrade.errors import ConfigError
 
 _COUNT = Number(gte=1, lte=50)
 
@@ -22,7 +24,7 @@ def demo(
     keep: Annotated[bool, flag("Keep the cluster running until interrupted.")] = False,
     manual: Annotated[bool, flag("Replace the software from outside, node by node.")] = False,
 ) -> int:
-    """Upgrade a small cluster on this machine, node by node, and show each step.
+    """Upgrade a small cluster on this machine, node by node, and show what happens.
 
     The cluster upgrades itself, as with `upgrade start`. With --manual the software
     is replaced from outside, and the cluster follows. With --nodes 1 there is no load
@@ -31,6 +33,8 @@ def demo(
     Examples:
         peerupgrade demo --nodes 7 --kill-master
     """
-    from peerupgrade.demo.run import run_demo
+    from peerupgrade.demo.scenario import DemoOptions, run_demo
 
-    return run_demo(nodes=nodes, as_json=json, kill_master=kill_master, keep=keep, manual=manual)
+    if nodes == 1 and (kill_master or manual):
+        raise ConfigError("--kill-master and --manual need several nodes", hint="give --nodes 2")
+    return asyncio.run(run_demo(DemoOptions(nodes, json, kill_master, keep, manual)))

@@ -28,9 +28,9 @@ from uuid import uuid4
 
 from peerupgrade.agent.command_line import exit_words, split_command
 from peerupgrade.agent.descendants import Descendants, StillRunningError
-from peerupgrade.agent.directory import lost_directory
 from peerupgrade.agent.launch import start_program
 from peerupgrade.agent.program_output import Lines
+from peerupgrade.agent.working_directory import lost_directory
 from peerupgrade.errors import ConfigError
 from peerupgrade.secrecy import masked
 from peerupgrade.texts import decode

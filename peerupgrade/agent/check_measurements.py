@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.health_probes import check_url, fetch
 from peerupgrade.agent.settings import AgentSettings, CheckSettings
 from peerupgrade.core.model.checks import Check
@@ -68,7 +69,6 @@ async def _success(url: str, timeout_s: float) -> float:
 
 
 async def _run(one: CheckSettings, timeout_s: float, node: str) -> float:
-    from peerupgrade.agent.programs import ask_program
 
     command = one.command.replace(_NODE, node)
     where = f"the check {one.name}"

@@ -15,18 +15,16 @@ from contextlib import suppress
 from itertools import dropwhile
 from pathlib import Path
 from shutil import which
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from peerupgrade.agent.command_line import split_command
-from peerupgrade.agent.directory import located, lost_directory, working_directory
 from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.working_directory import located, lost_directory, working_directory
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turns import RunStep, TurnContext
 from peerupgrade.secrecy import masked
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.application import LookUp
-    from peerupgrade.runtime.program.turns import RunStep, TurnContext
 
 _VERSION = "{version}"
 _SHELL = re.compile(r"(ba|da|a|k|z)?sh")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peerupgrade.agent.lookup import brought_by, find_lack, missing_programs, with_lookup
+from peerupgrade.agent.missing_programs import brought_by, find_lack, missing_programs, with_lookup
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turns import TurnContext

@@ -9,8 +9,10 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.output_log import OUTPUT_LOG
 from peerupgrade.agent.reload import DETAILS, TOKENS
+from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.effects import Emit
@@ -27,7 +29,8 @@ from peerupgrade.runtime.connections import Connect, open_ports
 from peerupgrade.runtime.failing_commands import report_failing_commands
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.application import LookUp
-from peerupgrade.runtime.program.turns import ReadInstalled
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turns import ReadInstalled, RunStep, TurnContext
 from peerupgrade.runtime.receivers import Notifying
 from peerupgrade.settings import Settings
 
@@ -89,7 +92,7 @@ class AgentNode(Node):
         report = report_failing_commands(self.settings.name, parts.ports.store, look_up)
         parts.driver.spawn(report)
         if self._read_labels is not None:
-            parts.driver.spawn(self._follow_labels())
+            parts.driver.spawn(self._keep_labels_current())
 
     def read_installed_with(self, read: ReadInstalled) -> None:
         """Set the function that reads the installed and the lowest supported version."""
@@ -120,7 +123,7 @@ class AgentNode(Node):
             self._parts.driver.feed(DetailsChanged(labels=dict(changed.labels)))
             self._read = found
 
-    async def _follow_labels(self) -> None:
+    async def _keep_labels_current(self) -> None:
         """Keep the labels up to date, because plans and options of commands read them."""
         while True:
             with suppress(ConfigError):  # the prepare step of the next rollout reports it
@@ -185,3 +188,30 @@ class AgentNode(Node):
         super()._after_input(emitted)
         for callback in self._on_change:
             callback()
+
+
+async def read_labels(settings: AgentSettings) -> dict[str, str]:
+    """Return the labels that the commands print now.
+
+    Raises:
+        ConfigError: a command failed, or printed nothing.
+    """
+    found = {}
+    for name, command in settings.label_commands.items():
+        setting, timeout_s = f"label_commands.{name}", settings.step_timeout_s
+        value = await ask_program(setting, command, timeout_s=timeout_s, answer="the value")
+        found[name] = " ".join(value.split())
+    return found
+
+
+def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
+    """Extend the prepare step: first the node gets the labels that its commands print.
+
+    The master takes no node down before all have prepared, so it knows the labels by then.
+    """
+
+    async def run(context: TurnContext) -> str | None:
+        await node.update_labels()
+        return None if prepare is None else await call(prepare, context)
+
+    return run

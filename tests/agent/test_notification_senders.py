@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade.agent.notifications import _escaped, notifying
+from peerupgrade.agent.notification_senders import _escaped, notifying
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.errors import ConfigError, UnavailableError

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from peerupgrade.agent.programs import ask_program
+from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.api.structs.base import iso_time
 from peerupgrade.core.explain.notifications import BOOKS, USUAL_EVENTS, Notification

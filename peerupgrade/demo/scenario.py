@@ -19,12 +19,12 @@ import msgspec
 from aiohttp import ClientSession, ClientTimeout, TCPConnector
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.demo.cluster import NEW, OLD, DemoCluster, DemoError
+from peerupgrade.demo.agents import NEW, OLD, DemoCluster, DemoError
 from peerupgrade.demo.load import LoadGenerator
 from peerupgrade.demo.result import DemoResult
 from peerupgrade.demo.screen import DemoScreen
 from peerupgrade.demo.service import member_name, member_names
-from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.errors import ExitCode
 
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _BEFORE_S, _AFTER_S = 1.0, 1.0  # normal operation before and after the upgrade
@@ -33,7 +33,9 @@ _TRY = ("status", "members", "why", "history", "hold --reason lunch", "release")
 
 
 @dataclass(frozen=True, slots=True)
-class _Options:
+class DemoOptions:
+    """Options of `peerupgrade demo`, which describes them."""
+
     nodes: int
     as_json: bool
     kill_master: bool
@@ -41,28 +43,8 @@ class _Options:
     manual: bool
 
 
-def run_demo(*, nodes: int, as_json: bool, kill_master: bool, keep: bool, manual: bool) -> int:
-    """Upgrade a small cluster on this machine.
-
-    Args:
-        nodes: number of nodes.
-        as_json: print one JSON object at the end.
-        kill_master: kill the agent that is master during the upgrade.
-        keep: keep the cluster running until interrupted.
-        manual: replace the software node by node from outside, without a rollout.
-
-    Returns:
-        The exit code: 0 only if everything was right.
-
-    Raises:
-        ConfigError: the options need more nodes.
-    """
-    if nodes == 1 and (kill_master or manual):
-        raise ConfigError("--kill-master and --manual need several nodes", hint="give --nodes 2")
-    return asyncio.run(_run(_Options(nodes, as_json, kill_master, keep, manual)))
-
-
-async def _run(options: _Options) -> int:
+async def run_demo(options: DemoOptions) -> int:
+    """Upgrade a small cluster on this machine; the exit code is 0 only if everything was right."""
     async with AsyncExitStack() as stack:  # interruptions only cancel `work`, never the cleanup
         demo = _Demo(options)
         work = asyncio.create_task(demo.run(stack))
@@ -80,7 +62,7 @@ async def _run(options: _Options) -> int:
 class _Demo:
     """One run. `code`: exit code, once the result is known."""
 
-    def __init__(self, options: _Options) -> None:
+    def __init__(self, options: DemoOptions) -> None:
         self._options = options
         self._result = DemoResult()
         self.code: ExitCode | None = None

@@ -1,0 +1,137 @@
+"""The log of the agent, as text or as JSON, and its traces.
+
+Writes to stderr do not wait for the reader. A terminal may be paused, and the log driver of a
+container may hang. A write would then block the agent, which could no longer answer, or its program
+at the next line that it prints. What the reader does not take in time is dropped here, and counted;
+`peerupgrade upgrade logs` still has it.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from select import PIPE_BUF, POLLOUT, poll
+from threading import Lock, Thread
+from typing import Any
+
+import msgspec
+
+from peerupgrade.api.structs.base import iso_time
+from peerupgrade.runtime.cleaning import LOG_FILTER
+
+_TEXT = "%(asctime)s %(message)s"
+_PATIENCE_S = 0.1  # nothing else happens in the event loop meanwhile
+log = logging.getLogger("peerupgrade")
+
+_ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+_FLUSH_S = 1.0  # a collector that does not answer must not delay the end of the agent
+
+
+def start_log(format_: str) -> None:
+    """Write the log from now on; `format_`: `text` or `json`."""
+    handler = _Handler()
+    handler.setFormatter(_JsonFormatter() if format_ == "json" else logging.Formatter(_TEXT))
+    handler.addFilter(LOG_FILTER)
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
+
+
+class _Handler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            STDERR.write(f"{self.format(record)}\n".encode(errors="replace"), _PATIENCE_S)
+        except Exception:  # noqa: BLE001 - as in the handlers of Python
+            self.handleError(record)
+
+
+class _JsonFormatter(logging.Formatter):
+    """One object per line; events of the node have their parts as fields of their own."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        found: dict[str, Any] = {
+            "at": iso_time(round(record.created * 1000)),
+            "level": record.levelname.lower(),
+            "message": record.getMessage(),
+            **getattr(record, "event", {}),
+        }
+        if record.exc_text:
+            found["traceback"] = record.exc_text
+        return msgspec.json.encode(found).decode()
+
+
+class Stderr:
+    """The stderr of this process. Any thread may write to it."""
+
+    def __init__(self) -> None:
+        self._lock = Lock()
+        self._dropped_bytes = 0
+
+    def write(self, data: bytes, patience_s: float) -> None:
+        """Write data.
+
+        Args:
+            data: text that ends with a line.
+            patience_s: to wait for the reader. One that has let us wait before gets no more time.
+        """
+        for start in range(0, len(data), PIPE_BUF):
+            _has_room(0.0 if self._dropped_bytes else patience_s)
+            with self._lock:
+                if self._dropped_bytes and _has_room(0.0):
+                    dropped, self._dropped_bytes = self._dropped_bytes, 0
+                    _put(f"\n({dropped:,} bytes were dropped, because nobody read them)\n".encode())
+                if not _has_room(0.0):
+                    self._dropped_bytes += len(data) - start
+                    return
+                _put(data[start : start + PIPE_BUF])
+
+
+def _put(page: bytes) -> None:
+    with suppress(AttributeError, OSError, ValueError):  # closed; the agent goes on
+        sys.stderr.buffer.write(page)
+        sys.stderr.buffer.flush()
+
+
+def _has_room(timeout_s: float) -> bool:
+    """Wait until stderr takes `PIPE_BUF` bytes at once; files always do."""
+    with suppress(AttributeError, OSError, ValueError):  # there is none, or it is no file
+        waiting = poll()
+        waiting.register(sys.stderr.fileno(), POLLOUT)
+        return bool(waiting.poll(timeout_s * 1000))
+    return True
+
+
+STDERR = Stderr()
+
+
+@contextmanager
+def tracing(node: str, cluster: str) -> Iterator[None]:
+    """Send spans to a collector, if the usual variables of OpenTelemetry name one."""
+    if not any(map(os.environ.get, _ENDPOINTS)):
+        yield
+        return
+    try:
+        from opentelemetry import trace
+        from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+        from opentelemetry.sdk.resources import Resource
+        from opentelemetry.sdk.trace import TracerProvider
+        from opentelemetry.sdk.trace.export import BatchSpanProcessor
+    except ImportError:  # the variables may be meant for the program alone
+        package = "opentelemetry-exporter-otlp-proto-http"
+        log.warning("no traces are sent: to get them, pip install %s", package)
+        yield
+        return
+    about = {"service.name": "peerupgrade", "service.instance.id": node}
+    if "OTEL_SERVICE_NAME" in os.environ:
+        del about["service.name"]
+    resource = Resource.create({**about, "peerupgrade.cluster": cluster})
+    provider = TracerProvider(resource=resource, shutdown_on_exit=False)
+    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+    trace.set_tracer_provider(provider)
+    try:
+        yield
+    finally:
+        flushing = Thread(target=provider.force_flush, daemon=True)
+        flushing.start()
+        flushing.join(_FLUSH_S)
