@@ -1,7 +1,8 @@
 """Output on a terminal.
 
 Names, reasons and error texts come from other machines and must not control the terminal. They all
-pass through `plain`, and are never interpreted as markup.
+pass through `plain`, and are never interpreted as markup. Agents and commands that print JSON
+do not need rich, so it is imported where it is used.
 """
 
 from __future__ import annotations
@@ -12,10 +13,6 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 import msgspec
-from rich.console import Console, RenderableType
-from rich.padding import Padding
-from rich.table import Table
-from rich.text import Text
 
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.cli.terminal.values import moment, plain
@@ -57,6 +54,9 @@ class Outage:
 
 def print_pairs(pairs: Iterable[tuple[str, str]]) -> None:
     """Print names and values, one pair per line."""
+    from rich.table import Table
+    from rich.text import Text
+
     table = Table.grid(padding=(0, 2))
     for name, value in pairs:
         table.add_row(Text(name, style="bold"), Text(value, overflow="fold"))
@@ -65,6 +65,10 @@ def print_pairs(pairs: Iterable[tuple[str, str]]) -> None:
 
 def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Print rows under headings; long cells are wrapped."""
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
     cells = [[plain(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(headings, *cells, strict=True)]
     # The last column has the longest texts, so it wraps first.
@@ -81,6 +85,9 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> No
 
 def print_item(head: str, lines: Iterable[str]) -> None:
     """Print a heading and indented lines."""
+    from rich.padding import Padding
+    from rich.text import Text
+
     _print(Text(head, style="bold"), *(Padding(Text(line), (0, 0, 0, 4)) for line in lines))
 
 
@@ -90,7 +97,9 @@ def print_staleness(response: Freshness) -> None:
         print_message(f"as of {moment(response.as_of)}, not live: {response.note}")
 
 
-def _print(*renderables: RenderableType) -> None:
+def _print(*renderables: object) -> None:
+    from rich.console import Console
+
     console = Console(highlight=False, markup=False)
     with console.capture() as captured:
         for renderable in renderables:
