@@ -264,8 +264,13 @@ async def finishing(tmp_path, node, run="{}"):
     """A server that finishes its requests on SIGQUIT only."""
     (tmp_path / "server.py").write_text(FINISHES)
     run = run.format(f"{sys.executable} {tmp_path}/server.py")
-    program = await started(tmp_path, AgentSettings(run=run, run_stop_signal="SIGQUIT"), node)
-    await until(lambda: program._run.output._tail == b"ready\n")
+    # Programs would ignore the signal if the tests do, as when a shell runs them in the background.
+    before = signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+    try:
+        program = await started(tmp_path, AgentSettings(run=run, run_stop_signal="SIGQUIT"), node)
+        await until(lambda: program._run.output._tail == b"ready\n")
+    finally:
+        signal.signal(signal.SIGQUIT, before)
     return program
 
 
