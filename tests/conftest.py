@@ -1,5 +1,6 @@
 """For all tests."""
 
+import gc
 import os
 from pathlib import Path
 
@@ -19,6 +20,31 @@ for _server in available_servers():
 pytest.register_assert_rewrite("tests.contract.stage")  # shows how two states differ
 settings.register_profile("behaviour", deadline=None)  # tests do not judge speed
 settings.load_profile("behaviour")
+
+# Directories with files that take long. They run first, so that all workers end at the same time.
+_FIRST = (
+    *("acceptance", "benchmarks", "api", "sim", "ui", "guide"),
+    *("contract", "testing", "typed", "data", "integrations", "agent"),
+)
+
+
+def pytest_collection_modifyitems(items):
+    def place(item):
+        directory = item.path.parent.name
+        return _FIRST.index(directory) if directory in _FIRST else len(_FIRST)
+
+    items.sort(key=place)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Modules and tests stay until the end, so the garbage collector need not scan them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+        gc.freeze()
 
 
 @pytest.fixture(autouse=True)

@@ -8,8 +8,7 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.acceptance.agents import Agents
 from tests.acceptance.cluster import Cluster
 from tests.acceptance.walk import Walk
-from tests.support.fork_server import start
-from tests.support.releases import Release, last_wheel, running, unpack
+from tests.support.releases import last_wheel, running, unpack
 
 SERVERS = available_servers()
 
@@ -34,18 +33,16 @@ async def store(tmp_path):
 
 
 @pytest.fixture(scope="session")
-def forks(tmp_path_factory):
-    """Address of a server that starts agents quickly."""
-    server, address = start(tmp_path_factory.mktemp("forks"))
-    yield address
-    server.kill()
-    server.wait()
+def this_release(tmp_path_factory):
+    """The release that is tested."""
+    with running(Path.cwd(), tmp_path_factory.mktemp("forks") / "home") as release:
+        yield release
 
 
 @pytest.fixture(scope="session")
-def this_release(forks):
-    """The release that is tested, for agents that get another one later."""
-    return Release(Path.cwd(), Path(forks).parent)
+def forks(this_release):
+    """Address of a server that starts agents quickly."""
+    return this_release.forks
 
 
 @pytest.fixture(scope="session")

@@ -14,23 +14,21 @@ from tests.acceptance.cluster import Cluster
 
 
 @pytest.fixture
-def node(tmp_path):
+def node(tmp_path, this_release):
     """Run the command, and return its exit code and the lines on stderr."""
     (tmp_path / "run").mkdir(mode=0o700)
 
     def run(*arguments, **environment):
-        done = subprocess.run(
-            [sys.executable, "-m", "peerupgrade", "node", *arguments],
+        done = this_release.run(
+            "node",
+            *arguments,
             env={
                 **{k: v for k, v in os.environ.items() if not k.startswith("PEERUPGRADE_")},
                 "XDG_STATE_HOME": str(tmp_path / "state"),
                 "XDG_RUNTIME_DIR": str(tmp_path / "run"),
                 **environment,
             },
-            capture_output=True,
-            text=True,
             timeout=100,
-            check=False,
         )
         assert done.stdout == ""
         assert "Traceback" not in done.stderr

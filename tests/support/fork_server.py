@@ -9,6 +9,7 @@ goes away.
     Command(...)         runs a command, like subprocess.Popen
 """
 
+import gc
 import json
 import os
 import select
@@ -42,19 +43,10 @@ sys.exit(status)
 
 
 def install(directory, release=None):
-    """Start the server, and write the program into a directory for PATH. Returns the server."""
-    server, address = start(directory, release)
-    program = directory / "peerupgrade"
-    program.write_text(CLIENT.format(python=sys.executable, address=address))
-    program.chmod(0o755)
-    return server
-
-
-def start(directory, release=None):
-    """Start the server; returns it and the address of its socket.
+    """Start the server, and write the program into a directory for PATH. Returns the server.
 
     Args:
-        directory: for its socket.
+        directory: for the program, and for the socket `fork-server`.
         release: directory of another release of peerupgrade. Default: this one.
     """
     address = str(directory / "fork-server")
@@ -64,7 +56,10 @@ def start(directory, release=None):
         [sys.executable, "-P", "-m", __name__, address], env={**os.environ, "PYTHONPATH": path}
     )
     wait_until(lambda: Path(address).exists())
-    return server, address
+    program = directory / "peerupgrade"
+    program.write_text(CLIENT.format(python=sys.executable, address=address))
+    program.chmod(0o755)
+    return server
 
 
 class Command:
@@ -121,6 +116,7 @@ def serve(address):
     for group in commands.GROUPS.values():
         for command in group:
             __import__(f"peerupgrade.cli.{command.run.partition(':')[0]}")
+    gc.freeze()  # or each fork would scan, and thereby copy, all that was imported
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(address)

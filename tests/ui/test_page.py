@@ -101,8 +101,10 @@ def test_everybody_can_use_every_view(open_page, node, url, scheme, width):
 
     busy(node)
     size = {"width": width, "height": 900}
-    for view in VIEWS:
-        page = open_page(f"{url}/ui#{view}", color_scheme=scheme, viewport=size, bypass_csp=True)
+    page = open_page(f"{url}/ui", color_scheme=scheme, viewport=size, bypass_csp=True)
+    for view in VIEWS:  # in one window, because each one takes a second to open
+        page.goto(f"{url}/ui#{view}")
+        page.reload()  # nothing of the previous view is left
         page.wait_for_selector("main h1")
         found = Axe().run(page).response["violations"]
         assert [f"{one['id']}: {one['nodes'][0]['html']}" for one in found] == [], view
