@@ -103,18 +103,18 @@ def _read_agent(
     options: Mapping[str, Any], file: str | None, handover: Handover, manager: ServiceManager
 ) -> Agent:
     configuration = read_configuration(options, file)
-    name_node(configuration.name, configuration.cluster)
+    name_node(configuration.node.get("name", ""), configuration.value("cluster"))
     steps = load_steps(configuration.agent.steps)
 
     async def versions_of(now: Configuration) -> tuple[str, str]:
         text = await read_installed(now, version_reader(steps))
-        return read_scheme(now.node).parse(text).text, now.lowest_supported
+        return read_scheme(now.node).parse(text).text, now.value("lowest_supported")
 
     async def read_versions() -> tuple[str, str]:
         return await versions_of(read_configuration(options, file))
 
     directory = state_directory(configuration.settings_with("0"))
-    lowest = configuration.lowest_supported
+    lowest = configuration.value("lowest_supported")
     version, _ = asyncio.run(_read_at_start(partial(versions_of, configuration), directory, lowest))
     settings = configuration.settings_with(version)
     own = configuration.agent

@@ -75,23 +75,9 @@ class Configuration:
     node: Mapping[str, Any]
     agent: AgentSettings
 
-    @property
-    def lowest_supported(self) -> str:
-        """The setting or its default."""
-        lowest: str = self.node.get("lowest_supported", DECLARED["lowest_supported"].default)
-        return lowest
-
-    @property
-    def name(self) -> str:
-        """The setting; "" without one."""
-        name: str = self.node.get("name", "")
-        return name
-
-    @property
-    def cluster(self) -> str:
-        """The setting or its default."""
-        cluster: str = self.node.get("cluster", DECLARED["cluster"].default)
-        return cluster
+    def value(self, setting: str) -> Any:
+        """Return a setting of the node or of the agent, or its default."""
+        return self.node.get(setting, getattr(self.agent, setting, DECLARED[setting].default))
 
     def settings_with(self, installed: str) -> Settings:
         """Make the settings of a node with this installed version.

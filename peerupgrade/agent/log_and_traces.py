@@ -22,10 +22,10 @@ import msgspec
 from peerupgrade.api.structs.base import iso_time
 from peerupgrade.runtime.cleaning import LOG_FILTER
 
-_TEXT = "%(asctime)s %(message)s"
-_PATIENCE_S = 0.1  # nothing else happens in the event loop meanwhile
 log = logging.getLogger("peerupgrade")
 
+_TEXT = "%(asctime)s %(message)s"
+_PATIENCE_S = 0.1  # nothing else happens in the event loop meanwhile
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 _FLUSH_S = 1.0  # a collector that does not answer must not delay the end of the agent
 

@@ -79,10 +79,7 @@ def describe(changed: frozenset[str]) -> Iterator[str]:
 
 def _values(configuration: Configuration) -> dict[str, Any]:
     """Return all settings by name; for the file of tokens, also its content."""
-    found = {
-        name: configuration.node.get(name, getattr(configuration.agent, name, declared.default))
-        for name, declared in DECLARED.items()
-    }
+    found = {name: configuration.value(name) for name in DECLARED}
     with suppress(OSError):  # reported when it is used
         found["tokens"] = found["tokens"] and (found["tokens"], Path(found["tokens"]).read_bytes())
     return found

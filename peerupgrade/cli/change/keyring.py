@@ -8,10 +8,11 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass
 from getpass import getpass
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.adapters.keyring_file import KeyringFile
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import Output
@@ -19,10 +20,7 @@ from peerupgrade.cli.outputs import ChangedKeys, KeyList, KnownKey
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
 from peerupgrade.errors import ConfigError
 from peerupgrade.texts import decode
-
-if TYPE_CHECKING:
-    from peerupgrade.adapters.keyring_file import KeyringFile
-    from peerupgrade.wire.keyring import Key, Keyring
+from peerupgrade.wire.keyring import Key, Keyring
 
 _KEY_BYTES_MAX = 1024
 
@@ -37,13 +35,6 @@ class KeyringOptions:
     ]
     output: Output = "table"
 
-    @property
-    def file(self) -> KeyringFile:
-        """The keyring file."""
-        from peerupgrade.adapters.keyring_file import KeyringFile
-
-        return KeyringFile(self.keyring)
-
 
 _Name = Annotated[str, Parameter(help="Id of the key, as shown by `keyring list`.")]
 
@@ -55,8 +46,6 @@ def keygen() -> None:
     Examples:
         (umask 077; peerupgrade keygen > new.key)
     """
-    from peerupgrade.wire.keyring import Key
-
     print(Key.new().to_text())
 
 
@@ -67,7 +56,7 @@ def list_(*, place: KeyringOptions) -> None:
     Examples:
         peerupgrade keyring list --keyring gossip.keys
     """
-    keyring = place.file.load()
+    keyring = KeyringFile(place.keyring).load()
     if place.output == "json":
         print_value(KeyList(_known_keys(keyring)))
         return
@@ -91,10 +80,8 @@ def add(
         peerupgrade keyring add --keyring gossip.keys < new.key
         peerupgrade keyring add --new --keyring gossip.keys
     """
-    from peerupgrade.wire.keyring import Key, Keyring
-
     key = Key.new() if new else _read_key()
-    file = place.file
+    file = KeyringFile(place.keyring)
     with file.editing():
         keyring = file.load().adding(key) if file.path.exists() else Keyring([key])
         file.save(keyring)
@@ -111,7 +98,7 @@ def use(key: _Name, /, *, place: KeyringOptions) -> None:
     Examples:
         peerupgrade keyring use 1a2b3c4d --keyring gossip.keys
     """
-    file = place.file
+    file = KeyringFile(place.keyring)
     with file.editing():
         keyring = file.load().using(key)
         file.save(keyring)
@@ -127,7 +114,7 @@ def remove(key: _Name, /, *, place: KeyringOptions) -> None:
     Examples:
         peerupgrade keyring remove 1a2b3c4d --keyring gossip.keys
     """
-    file = place.file
+    file = KeyringFile(place.keyring)
     with file.editing():
         before = file.load()
         keyring = before.removing(key)
@@ -136,8 +123,6 @@ def remove(key: _Name, /, *, place: KeyringOptions) -> None:
 
 
 def _read_key() -> Key:
-    from peerupgrade.wire.keyring import Key
-
     if sys.stdin.isatty():
         return Key.from_text(getpass("key: "))
     try:

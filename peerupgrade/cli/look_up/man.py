@@ -9,17 +9,17 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any
+from importlib.metadata import version
+from typing import Any
 
+from cyclopts import App
+from cyclopts.help import HelpEntry, HelpPanel
+from rich.console import Console, ConsoleOptions
+
+from peerupgrade.cli import EXIT_CODES, _app
+from peerupgrade.cli.commands import GROUPS, Command
 from peerupgrade.cli.declare import command
 from peerupgrade.errors import ExitCode
-
-if TYPE_CHECKING:
-    from cyclopts import App
-    from cyclopts.help import HelpEntry, HelpPanel
-    from rich.console import Console, ConsoleOptions
-
-    from peerupgrade.cli.commands import Command
 
 _SHARED = ("Node to ask", "Output")  # options of nearly every command, described once
 
@@ -45,11 +45,6 @@ def man() -> int:
 
 def page() -> str:
     """Write the page in the format of man(7)."""
-    from importlib.metadata import version
-
-    from peerupgrade.cli import EXIT_CODES, _app
-    from peerupgrade.cli.commands import GROUPS
-
     panels = _Panels(_app())
     lines = [
         f'.TH PEERUPGRADE 1 "" "peerupgrade {version("peerupgrade")}" "User Commands"',
@@ -90,8 +85,6 @@ class _Panels:
 
     def of(self, command: Command) -> dict[str, HelpPanel]:
         """Return the groups of a command by title."""
-        from rich.console import Console
-
         self._found = {}
         self._app.help_print(command.words.split(), console=Console(file=io.StringIO()))
         return self._found
@@ -124,8 +117,6 @@ def _options(entries: Iterable[HelpEntry]) -> Iterator[str]:
 
 def _plain(text: Any) -> str:
     """Return what cyclopts shows, as one line."""
-    from rich.console import Console
-
     console = Console(file=io.StringIO(), width=10_000, highlight=False, markup=False)
     with console.capture() as captured:
         console.print(text or "")

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
+import msgspec
 from cyclopts import Parameter
 
+from peerupgrade.api.endpoints import Contract
+from peerupgrade.cli.commands import GROUPS, Command
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_json
 from peerupgrade.errors import NotFoundError
-
-if TYPE_CHECKING:
-    from peerupgrade.cli.commands import Command
 
 
 @command("schema")
@@ -34,23 +34,17 @@ def schema_of(words: str) -> dict[str, object]:
     Raises:
         NotFoundError: it prints no JSON.
     """
-    from msgspec.json import schema as make_schema
-
-    from peerupgrade.cli.commands import GROUPS
-
     commands = {one.words: one for group in GROUPS.values() for one in group}
     known = {name: one for name, one in commands.items() if one.responds or one.prints}
     if words not in known:
         raise NotFoundError(
             f"there is no schema for {words!r}", hint=f"available: {', '.join(sorted(known))}"
         )
-    found = make_schema(_type_of(known[words]))
+    found = msgspec.json.schema(_type_of(known[words]))
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", **found}
 
 
 def _type_of(command: Command) -> Any:
-    from peerupgrade.api.endpoints import Contract
-
     if command.responds:
         return getattr(Contract, command.responds).response
     module, _, name = command.prints.partition(":")
