@@ -32,12 +32,14 @@ async def test_the_node_does_what_its_document_says(tmp_path):
         url = await node.serve()
         command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", CONFIG]
         command += ["run", f"{url}/openapi.json", "-H", "Authorization: Bearer secret"]
-        run = await asyncio.create_subprocess_exec(
-            *command, stdout=PIPE, stderr=STDOUT, cwd=tmp_path
-        )
-        output, _ = await run.communicate()
-        assert node.status().acting is not None, "it formed no cluster, so 503 proves nothing"
-    assert run.returncode == 0, output.decode()
+        # This operation comes last: with the most partitions, every later request takes seconds.
+        for which in ("--exclude-path", "--include-path"):
+            run = await asyncio.create_subprocess_exec(
+                *command, which, "/v1/data/partitions", stdout=PIPE, stderr=STDOUT, cwd=tmp_path
+            )
+            output, _ = await run.communicate()
+            assert node.status().acting is not None, "it formed no cluster, so 503 proves nothing"
+            assert run.returncode == 0, output.decode()
 
 
 def test_the_document_describes_every_field_of_a_response():

@@ -15,8 +15,8 @@ from fake_node import HOLD, MEMBERS, OLDER, RECORD, V2, FakeNode, event, serving
 from peerupgrade.api.discovery import publish
 from peerupgrade.api.node_view import Finding
 from peerupgrade.api.structs.status import Event
-from peerupgrade.cli.change import logs
-from peerupgrade.cli.inspect import watch
+from peerupgrade.cli.change import upgrade_logs
+from peerupgrade.cli.inspect import live
 from peerupgrade.cli.options.target import _POLL_S
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.record import CompletedUpgrade
@@ -30,12 +30,12 @@ def snapshot_with(node, record):
     node.the_report = replace(report, snapshot=replace(report.snapshot, record=record))
 
 
-@pytest.mark.parametrize("command", ["status", "why"])
+@pytest.mark.parametrize("command", ["status", "why", "upgrade status"])
 def test_an_unhealthy_program_needs_an_operator_without_an_upgrade(run, node, command):
     members = {"n1": replace(MEMBERS["n1"], health=Health(HealthState.UNHEALTHY, "503"))}
     snapshot = replace(node.the_report.snapshot, members=members)
     node.the_report = replace(node.the_report, blockers=(), snapshot=snapshot)
-    code, out, _ = run(command)
+    code, out, _ = run(*command.split())
     assert code == 0
     assert "Action needed: unhealthy: n1" in out
 
@@ -284,7 +284,7 @@ def test_followed_logs_go_on_when_the_agent_has_started_again(run, monkeypatch):
         if len(polls) == 6:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(logs, "next_poll", next_poll)
+    monkeypatch.setattr(upgrade_logs, "next_poll", next_poll)
     with contextlib.ExitStack() as first, contextlib.ExitStack() as second:
         url, _ = first.enter_context(serving(FakeNode()))
         publish("blue", "n1", url, "secret")
@@ -416,8 +416,8 @@ def test_watch_waits_for_its_node_while_others_run_on_the_machine(run, monkeypat
     async def at_once():
         pass
 
-    monkeypatch.setattr(watch, "connect", connect)
-    monkeypatch.setattr(watch, "next_poll", at_once)
+    monkeypatch.setattr(live, "connect", connect)
+    monkeypatch.setattr(live, "next_poll", at_once)
     _, out, err = run("watch", "--node", "n1")
     assert out.count("raised") == 2
     assert err.count("trying again") == 2

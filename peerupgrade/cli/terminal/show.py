@@ -1,81 +1,23 @@
 """Output on a terminal.
 
 Names, reasons and error texts come from other machines and must not control the terminal. They all
-pass through `plain`, and are never interpreted as markup.
+pass through `plain`, and are never interpreted as markup. Agents and commands that print JSON
+do not need rich, so it is imported where it is used.
 """
 
 from __future__ import annotations
 
 import json
-import re
 import sys
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
-from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
-from rich.console import Console, RenderableType
-from rich.padding import Padding
-from rich.table import Table
-from rich.text import Text
 
-from peerupgrade.api.client import Client
 from peerupgrade.api.structs.base import Freshness
-from peerupgrade.core.model.names import escape_control_characters
+from peerupgrade.cli.terminal.values import moment, plain
 
 _LAST_COLUMN_MIN = 16
-_UNITS = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
-
-
-def plain(value: object) -> str:
-    """Return text without control characters, or "-" for an unknown or empty value."""
-    return "-" if value is None or value == "" else escape_control_characters(str(value))
-
-
-def yes_no(value: bool | None) -> str:
-    """Format a boolean; "-" if it is unknown."""
-    return "-" if value is None else "yes" if value else "no"
-
-
-def span(seconds: float | None) -> str:
-    """Format a duration in its two largest units, as in `2h 5m`."""
-    if seconds is None:
-        return "-"
-    if seconds < 10:
-        return f"{max(seconds, 0):.1f}s"
-    rest = round(seconds)
-    counts = []
-    for unit, length_s in _UNITS:
-        count, rest = divmod(rest, length_s)
-        counts.append((count, unit))
-    while counts[0][0] == 0:
-        counts.pop(0)
-    return " ".join(f"{count}{unit}" for count, unit in counts[:2] if count)
-
-
-def age(since_ms: int | None, now_ms: int | None) -> str:
-    """Format the time since a moment."""
-    return "-" if since_ms is None or now_ms is None else span((now_ms - since_ms) / 1000)
-
-
-def moment(iso_time: str | None) -> str:
-    """Format a time in UTC, to the second."""
-    return "-" if iso_time is None else iso_time[:19].replace("T", " ") + "Z"
-
-
-def local_moment(at_ms: int) -> str:
-    """Format a time on the clock of this machine, with its time zone."""
-    return f"{datetime.fromtimestamp(at_ms / 1000, UTC).astimezone():%a %Y-%m-%d %H:%M %Z}"
-
-
-def with_offset(moment: str) -> str:
-    """Replace the time zone that `local_moment` prints, such as CEST, by its offset."""
-    found = re.search(r"(\d{4}-\d\d-\d\d \d\d:\d\d) ([A-Z]+)$", moment)
-    with suppress(ValueError):
-        if found and (at := datetime.fromisoformat(found[1]).astimezone()).tzname() == found[2]:
-            return f"{found[1]} {at:%z}"
-    return moment
 
 
 def print_json(value: dict[str, Any]) -> None:
@@ -86,11 +28,6 @@ def print_json(value: dict[str, Any]) -> None:
 def print_value(value: object) -> None:
     """Print a declared value as JSON for programs."""
     print_json(msgspec.to_builtins(value))
-
-
-def print_response(client: Client) -> None:
-    """Print the latest response as the node sent it."""
-    print(msgspec.json.format(client.received, indent=2).decode())
 
 
 def print_message(text: str) -> None:
@@ -117,6 +54,9 @@ class Outage:
 
 def print_pairs(pairs: Iterable[tuple[str, str]]) -> None:
     """Print names and values, one pair per line."""
+    from rich.table import Table
+    from rich.text import Text
+
     table = Table.grid(padding=(0, 2))
     for name, value in pairs:
         table.add_row(Text(name, style="bold"), Text(value, overflow="fold"))
@@ -125,6 +65,10 @@ def print_pairs(pairs: Iterable[tuple[str, str]]) -> None:
 
 def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Print rows under headings; long cells are wrapped."""
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
     cells = [[plain(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(headings, *cells, strict=True)]
     # The last column has the longest texts, so it wraps first.
@@ -141,6 +85,9 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> No
 
 def print_item(head: str, lines: Iterable[str]) -> None:
     """Print a heading and indented lines."""
+    from rich.padding import Padding
+    from rich.text import Text
+
     _print(Text(head, style="bold"), *(Padding(Text(line), (0, 0, 0, 4)) for line in lines))
 
 
@@ -150,7 +97,9 @@ def print_staleness(response: Freshness) -> None:
         print_message(f"as of {moment(response.as_of)}, not live: {response.note}")
 
 
-def _print(*renderables: RenderableType) -> None:
+def _print(*renderables: object) -> None:
+    from rich.console import Console
+
     console = Console(highlight=False, markup=False)
     with console.capture() as captured:
         for renderable in renderables:

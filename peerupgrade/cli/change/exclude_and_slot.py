@@ -1,4 +1,4 @@
-"""Permission to take a node down: `slot take`, `slot return`."""
+"""Members that are taken out: `exclude`, `slot take`, `slot return`."""
 
 from __future__ import annotations
 
@@ -8,25 +8,45 @@ from typing import Annotated, Literal
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.api.client import Client
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import By, author
+from peerupgrade.cli.options.common import By, author, flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import print_message, print_response
+from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, RefusedError
 
 _TEMPORARY = ("budget_spent", "slot_taken", "slot_in_use", "unverified")
 
-_Wait = Annotated[
-    bool,
-    Parameter(
-        negative="", show_default=False, help="Wait until the slot can be taken or returned."
-    ),
-]
+_Wait = Annotated[bool, flag("Wait until the slot can be taken or returned.")]
+
+
+@command("exclude", responds="exclude")
+async def exclude(
+    name: NodeName,
+    /,
+    *,
+    reason: Annotated[str, Parameter(help="Reason, shown to every operator.")],
+    by: By = None,
+    confirm_stopped: Annotated[bool, flag("Confirm that its process no longer runs.")] = False,
+    target: Target = DEFAULT,
+) -> None:
+    """Remove a member that will not return, so that the upgrade can finish.
+
+    Its process must have stopped, or it could continue to operate at the old
+    version. A member with a lease stops by itself; for any other one, confirm that
+    it has stopped.
+
+    Examples:
+        peerupgrade exclude n3 --confirm-stopped --reason "its disk is broken"
+    """
+    client = connect(target)
+    await client.exclude(name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped)
+    target.print_outcome(
+        client, f"{name} is excluded; if it is started again, it joins as a new member"
+    )
 
 
 @command("slot take", responds="take_slot")
-async def take(
+async def take_slot(
     name: NodeName,
     /,
     *,
@@ -50,26 +70,18 @@ async def take(
     """
     client, operator = connect(target), author(by)
     await _granted(lambda: client.take_slot(name=name, by=operator, budget=budget), wait=wait)
-    _report(target, client, f"{name} may be taken down")
+    target.print_outcome(client, f"{name} may be taken down")
 
 
 @command("slot return", responds="return_slot")
-async def give_back(
+async def return_slot(
     name: NodeName,
     /,
     *,
     unused: Annotated[
-        bool,
-        Parameter(
-            negative="",
-            show_default=False,
-            help="The node was not taken down, or only for a moment that nobody noticed.",
-        ),
+        bool, flag("The node was not taken down, or only for a moment that nobody noticed.")
     ] = False,
-    gone: Annotated[
-        bool,
-        Parameter(negative="", show_default=False, help="The node has left and will not return."),
-    ] = False,
+    gone: Annotated[bool, flag("The node has left and will not return.")] = False,
     wait: _Wait = False,
     by: By = None,
     target: Target = DEFAULT,
@@ -87,7 +99,7 @@ async def give_back(
     outcome: Literal["up", "unused", "gone"] = "unused" if unused else "gone" if gone else "up"
     client, operator = connect(target), author(by)
     await _granted(lambda: client.return_slot(name=name, by=operator, outcome=outcome), wait=wait)
-    _report(target, client, f"the slot of {name} is returned")
+    target.print_outcome(client, f"the slot of {name} is returned")
 
 
 async def _granted(request: Callable[[], Awaitable[object]], *, wait: bool) -> None:
@@ -105,10 +117,3 @@ async def _granted(request: Callable[[], Awaitable[object]], *, wait: bool) -> N
         else:
             return
         await next_poll()
-
-
-def _report(target: Target, client: Client, message: str) -> None:
-    if target.as_json:
-        print_response(client)
-    else:
-        print_message(message)

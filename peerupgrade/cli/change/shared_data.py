@@ -8,16 +8,11 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.author import NO_REASON, By, NotedReason, Reason, author
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
-from peerupgrade.cli.terminal.show import (
-    plain,
-    print_message,
-    print_pairs,
-    print_response,
-)
-from peerupgrade.cli.terminal.words import progress_text, repartition_text
+from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
+from peerupgrade.cli.terminal.show import print_message, print_pairs
+from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 
 _Collection = Annotated[str, Parameter(help="Name of the collection.")]
@@ -33,8 +28,7 @@ async def show(*, target: Target = DEFAULT) -> None:
     """
     client = connect(target)
     cluster = await client.cluster()
-    if target.as_json:
-        print_response(client)
+    if target.printed_json(client):
         return
     if cluster.collections:
         print_pairs((plain(one.name), progress_text(one)) for one in cluster.collections)
@@ -45,12 +39,7 @@ async def show(*, target: Target = DEFAULT) -> None:
 
 
 @command("data pause", responds="pause_data")
-async def pause(
-    *,
-    reason: Reason = NO_REASON,
-    by: By = None,
-    target: Target = DEFAULT,
-) -> None:
+async def pause(*, reason: Reason = NO_REASON, by: By = None, target: Target = DEFAULT) -> None:
     """Pause data conversion; nothing else is affected.
 
     Examples:
@@ -153,11 +142,7 @@ _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete"
 
 
 async def _resolve(
-    collection: str,
-    key: str,
-    action: Literal["retry", "skip", "delete"],
-    by: str,
-    target: Target,
+    collection: str, key: str, action: Literal["retry", "skip", "delete"], by: str, target: Target
 ) -> None:
     client = connect(target)
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
