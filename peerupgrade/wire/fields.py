@@ -17,6 +17,7 @@ from typing import Any, TypeVar, get_args, get_type_hints
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from peerupgrade.core.messages import broadcasts
 from peerupgrade.core.messages.effects import PersistedState
@@ -43,7 +44,6 @@ _DECODER = msgspec.json.Decoder(_Fields)
 _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
     "record": broadcasts.RecordChanged,
     "member": broadcasts.MemberChanged,
-    "floor_acknowledged": broadcasts.FloorAcknowledged,
     "master_heartbeat": broadcasts.MasterHeartbeat,
     "lock_released": broadcasts.LockReleased,
     "excluded": broadcasts.MemberExcluded,
@@ -65,6 +65,13 @@ class RecordChange(Struct, frozen=True):
     after: str
     fields: dict[str, str]
     rollout: str = ""
+
+
+# These come from or go to every member in a raise, and have only texts and numbers.
+_PLAIN_BROADCASTS: Mapping[str, type[RecordChange | broadcasts.FloorAcknowledged]] = {
+    "record_change": RecordChange,
+    "floor_acknowledged": broadcasts.FloorAcknowledged,
+}
 
 
 # --- values as maps of strings --------------------------------------------------------------------
@@ -144,9 +151,10 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
     """
     try:
         fields = _DECODER.decode(text)
-        if fields.get("kind") == "record_change":
-            return msgspec.convert(fields, RecordChange)
-        kind = _BROADCASTS.get(str(fields.get("kind")))
+        name = str(fields.get("kind"))
+        if name in _PLAIN_BROADCASTS:
+            return msgspec.convert(fields, _PLAIN_BROADCASTS[name], strict=False)
+        kind = _BROADCASTS.get(name)
         return None if kind is None else _from_fields(kind, fields)
     except (DataError, msgspec.MsgspecError, UnicodeError, RecursionError):
         return None  # a bad message must not end the subscription
@@ -154,7 +162,9 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
     """Convert a message that a member sends itself; scripts write the others."""
-    return msgspec.json.encode({"kind": "floor_acknowledged", **_to_fields(message)})
+    texts = map(str, astuple(message))
+    fields = dict(zip(message.__struct_fields__, texts, strict=True), kind="floor_acknowledged")
+    return msgspec.json.encode(fields)
 
 
 def _flat(value: object) -> dict[str, str]:

@@ -85,24 +85,32 @@ class _Receiver:
     """Applies a change once for all nodes of a process that have the same record."""
 
     def __init__(self) -> None:
-        self._applied: deque[tuple[RecordChange, RecordChanged]] = deque(maxlen=16)
+        # With the record that each was applied to; the newest first.
+        self._applied: deque[tuple[RecordChange, ClusterRecord, RecordChanged]] = deque(maxlen=16)
 
     def __call__(self, change: RecordChange, known: ClusterRecord | None) -> Broadcast:
         """Return the message of a change for a node that knows a record."""
         if known is None:
             return StoreUnverified()
-        mark = sha1(mark_of(known).encode(), usedforsecurity=False).hexdigest()
+        last, before, message = self._applied[0] if self._applied else (None, None, None)
+        if message is not None and last is change and before is known:
+            return message
+        if last is not None and message is not None and message.record is known:
+            mark = last.after
+        else:
+            mark = sha1(mark_of(known).encode(), usedforsecurity=False).hexdigest()
         if mark == change.after:
             return RecordChanged(known)
         if mark != change.before:
             return StoreUnverified()
-        message = next((message for one, message in self._applied if one is change), None)
-        if message is None:
-            try:
-                message = RecordChanged(_applied(change, known))
-            except (DataError, msgspec.MsgspecError):
-                return StoreUnverified()
-            self._applied.append((change, message))
+        for one, _, message in tuple(self._applied):
+            if one is change:
+                return message
+        try:
+            message = RecordChanged(_applied(change, known))
+        except (DataError, msgspec.MsgspecError):
+            return StoreUnverified()
+        self._applied.appendleft((change, known, message))
         return message
 
 

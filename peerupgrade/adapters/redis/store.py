@@ -33,7 +33,7 @@ from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.servers import PartitionClient, Servers
 from peerupgrade.core.data.partition_requests import latest_placing
-from peerupgrade.core.messages.broadcasts import FloorAcknowledged
+from peerupgrade.core.messages.broadcasts import FloorAcknowledged, RecordChanged
 from peerupgrade.core.messages.replies import (
     Admitted,
     Attached,
@@ -83,6 +83,8 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 from peerupgrade.wire import (
+    RecordChange,
+    broadcast_from_text,
     broadcast_to_text,
     hook_from_fields,
     member_from_fields,
@@ -92,7 +94,7 @@ from peerupgrade.wire import (
     slot_from_fields,
     tombstone_from_fields,
 )
-from peerupgrade.wire.record_changes import mark_of, rollout_change
+from peerupgrade.wire.record_changes import mark_of, rollout_change, with_known
 
 _log = logging.getLogger("peerupgrade")
 
@@ -129,7 +131,7 @@ _PLAIN: Mapping[str, Callable[[View], Reply]] = {
     "conflict": Conflict,
     "fenced": Fenced,
 }
-_WRITTEN = ("done", "claimed")  # other answers say that nothing was
+_WRITTEN = ("done", "changed", "claimed")  # other answers say that nothing was
 _HINT = "check whether another program uses the same keys"
 # These fail unless they are durable.
 _ACKNOWLEDGED = (
@@ -164,7 +166,6 @@ class RedisStore:
         client: for messages, and for requests about the cluster that do not wait for replicas.
         known: the last record that was read or broadcast.
         newest: the record that says where shared data is; None before the first reply.
-        has_all_data: whether the shared data is in this store, as far as that says.
     """
 
     def __init__(
@@ -203,14 +204,18 @@ class RedisStore:
         )
         self.known: ClusterRecord | None = None
         self.newest: ClusterRecord | None = None
-        self.has_all_data = True
         self._members: Mapping[str, Member] = {}  # of the last snapshot, by their stored text
 
     def learn(self, record: ClusterRecord) -> None:
         """Take note of a record that was read or broadcast, so that replies need not contain it."""
         self.known = record
-        self.newest = newest = latest_placing(self.newest, record)
-        self.has_all_data = newest.repartition is None and newest.data_layout.is_own_store
+        self.newest = latest_placing(self.newest, record)
+
+    @property
+    def has_all_data(self) -> bool:
+        """True if the shared data is in this store, as far as the newest record says."""
+        newest = self.newest
+        return newest is None or (newest.repartition is None and newest.data_layout.is_own_store)
 
     async def call(self, request: Request) -> Reply:
         """Send a request, at most once; wait while a Redis Cluster moves the keys.
@@ -334,6 +339,10 @@ class RedisStore:
                 self.client.url,
                 self._keys.cluster,
             )
+        if raw[0] == "changed":
+            record = _changed(known, raw[3])
+            self.learn(record)
+            return Done(View(record, raw[1]))
         view, fields = _view(raw, known)
         if fields and view.record is not None:
             self.learn(view.record)
@@ -423,6 +432,15 @@ def _read_numbers(status: str, *rest: str, view: View) -> Reply:
             return Resolved(*numbers)
         case _:
             raise DataError(f"unexpected reply of a script: {status!r}", hint="report this bug")
+
+
+def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
+    """Apply the message about a commit to the record that its request has named."""
+    change = broadcast_from_text(text)
+    applied = with_known(change, known) if isinstance(change, RecordChange) else None
+    if not isinstance(applied, RecordChanged):
+        raise DataError("the reply to a commit cannot be read", hint=_HINT)
+    return applied.record
 
 
 def _view(raw: Sequence[Any], known: ClusterRecord | None) -> tuple[View, Mapping[str, str]]:

@@ -13,7 +13,7 @@ from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_scheme
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
 
@@ -118,6 +118,7 @@ class HookProgress(Struct, frozen=True):
         return min(1.0, self.state.done / self.state.total) if self.state.total else 0.0
 
 
+@once_for_each
 def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     """Return the versions whose hooks are due: members have or had some, or some have begun."""
     record = snapshot.record
@@ -127,6 +128,7 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     there = {
         version
         for member in snapshot.members.values()
+        if member.steps
         for version in hook_versions(member, job.phase)
     }
     begun = {
@@ -150,6 +152,7 @@ def with_announced_hooks(record: ClusterRecord, snapshot: Snapshot) -> ClusterRe
     found = {
         (phase, version)
         for member in snapshot.members.values()
+        if member.steps
         for phase, versions in member.steps.items()
         for version in versions
         if record.acting < version <= record.floor

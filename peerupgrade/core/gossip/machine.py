@@ -41,7 +41,7 @@ from peerupgrade.core.messages.packets import (
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
-from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 
 FANOUT = 3
@@ -112,7 +112,8 @@ class Gossip:
         self._forward(self.me.id)
         effects = self._start_relaying(now)
         if before is not None and _is_urgent(before, self.me):
-            effects += [*self._send_to_all((self.me,)), *installed_events(before, self.me)]
+            effects += [] if self._may_begin_raise(self.me) else self._send_to_all((self.me,))
+            effects += installed_events(before, self.me)
         if is_new_start:  # other nodes may have joined without finding this one
             self.discovery.begin(now)
             effects += self.discovery.request_seeds(now, self._id, self.rng)
@@ -120,6 +121,16 @@ class Gossip:
             self.detector.begin(now)
             effects += self._probe_timer()
         return effects
+
+    def _may_begin_raise(self, me: Heartbeat) -> bool:
+        """True if this node serves with a new version that all others have already.
+
+        A packet to every node would delay the raise. Its heartbeat is forwarded a moment later.
+        """
+        if me.membership is not MembershipState.SERVING or me.operating in ("", me.installed):
+            return False
+        heartbeats = self.roster.heartbeats
+        return all(heartbeats[name].installed == me.installed for name in self.roster.present)
 
     def registration_confirmed(self, now: float, asked_s: float) -> list[Effect]:
         """Replace a later start of this node that others still show.

@@ -193,10 +193,11 @@ class Master:
             return self.read_again(now)
         if record.downgrade is not None:  # it depends on shared data, which is not broadcast
             return self.read_again(now)
-        if is_newer(record, self.snapshot.record):
-            if not record.data_layout.is_own_store:  # this renews the fences
-                return self.read_again(now)
-            self.snapshot = self.snapshot.updated(record=record)
+        if not is_newer(record, self.snapshot.record):
+            return []  # such as its own commit, after whose reply it has decided
+        if not record.data_layout.is_own_store:  # this renews the fences
+            return self.read_again(now)
+        self.snapshot = self.snapshot.updated(record=record)
         return self.decide(now)
 
     def reachability_changed(self, now: float) -> list[Effect]:

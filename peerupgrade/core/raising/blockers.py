@@ -139,10 +139,10 @@ def _member_blockers(
     found = []
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
         found.append(members.away(member))
-    elif record.is_raising and member.acknowledged_revision < record.floor_revision:  # mutant: R19
+    elif member.acknowledged_revision < record.floor_revision and record.is_raising:  # mutant: R19
         found.append(members.not_acknowledged(record, member))
     serves = member.membership is MembershipState.SERVING
-    if serves and target is not None and target > record.acting and member.lowest > target:
+    if serves and target is not None and member.lowest > target > record.acting:
         found.append(members.lowest_supported(member, target))
     return found
 

@@ -64,7 +64,9 @@ local function refused(rule, other, tombstone)
 end
 
 local function publish(channel, message)
-  redis.call('PUBLISH', channel, cjson.encode(message))
+  message = cjson.encode(message)
+  redis.call('PUBLISH', channel, message)
+  return message
 end
 
 local function set_fields(key, changes)
@@ -96,6 +98,7 @@ end
 
 -- Writes the record, adds it to the history and broadcasts it.
 -- rollout: text of how the rollout has changed, to broadcast only changes; nil: broadcast all of it.
+-- Returns the message.
 local function write(changes, kind, by, inputs, rollout)
   local before, message = record and record.acting or '', {kind = 'record'}
   if rollout then
@@ -108,7 +111,7 @@ local function write(changes, kind, by, inputs, rollout)
     end
     record[name] = value
   end
-  put(changes)
+  put(rollout and message.fields or changes) -- a commit always changes the revision
   add_history(kind, by, inputs, before)
   if rollout then
     message.after = redis.sha1hex(mark())
@@ -118,7 +121,7 @@ local function write(changes, kind, by, inputs, rollout)
   else
     message.record = record
   end
-  publish(RECORD_CHANNEL, message)
+  return publish(RECORD_CHANNEL, message)
 end
 
 -- Returns a member as stored text, and its fields; nil if there is none.

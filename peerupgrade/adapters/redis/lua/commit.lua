@@ -100,5 +100,9 @@ if new.floor_key ~= record.floor_key then
   new.floor_revision, new.floor_at_ms = new.revision, text(now_ms)
 end
 local changes_known = is_known() and tonumber(record.level) >= 3 -- other nodes can read changes
-write(new, request.kind, record.master, request.inputs, changes_known and request.rollout or nil)
+local rollout = changes_known and request.rollout or nil
+local message = write(new, request.kind, record.master, request.inputs, rollout)
+if rollout then
+  return {'changed', identity, replicas, message} -- the master needs no more than the others
+end
 return reply('done')
