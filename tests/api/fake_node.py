@@ -257,7 +257,7 @@ class FakeNode:
     async def run_command(self, asked):
         self.asked.append(asked)
         self._fail()
-        if getattr(asked, "node", "n1") not in MEMBERS:
+        if getattr(asked, "node", "n1") not in {*MEMBERS, *self.the_report.snapshot.members}:
             raise KeyError(asked.node)
         return self.reply
 

@@ -10,7 +10,7 @@ from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, author, flag
-from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, NodeName, NodeNames, Target, connect, next_poll
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, RefusedError
 
@@ -21,7 +21,7 @@ _Wait = Annotated[bool, flag("Wait until the slot can be taken or returned.")]
 
 @command("exclude", responds="exclude")
 async def exclude(
-    name: NodeName,
+    names: NodeNames,
     /,
     *,
     reason: Annotated[str, Parameter(help="Reason, shown to every operator.")],
@@ -29,20 +29,24 @@ async def exclude(
     confirm_stopped: Annotated[bool, flag("Confirm that its process no longer runs.")] = False,
     target: Target = DEFAULT,
 ) -> None:
-    """Remove a member that will not return, so that the upgrade can finish.
+    """Remove members that will not return, so that the upgrade can finish.
 
-    Its process must have stopped, or it could continue to operate at the old
+    The process of each must have stopped, or it could continue to operate at the old
     version. A member with a lease stops by itself; for any other one, confirm that
     it has stopped.
 
     Examples:
         peerupgrade exclude n3 --confirm-stopped --reason "its disk is broken"
+        peerupgrade exclude n7 n8 n9 --confirm-stopped --reason "the rack is gone"
     """
     client = connect(target)
-    await client.exclude(name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped)
-    target.print_outcome(
-        client, f"{name} is excluded; if it is started again, it joins as a new member"
-    )
+    for name in dict.fromkeys(names):
+        await client.exclude(
+            name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped
+        )
+        if not target.as_json:
+            print_message(f"{name} is excluded; if it is started again, it joins as a new member")
+    target.printed_json(client)
 
 
 @command("slot take", responds="take_slot")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -21,17 +23,20 @@ from peerupgrade.cli.options.strategy import (
     ChosenStrategy,
     NewVersion,
 )
-from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, NodeNames, Target, connect, next_poll
 from peerupgrade.cli.terminal import rollout_progress
 from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
 from peerupgrade.cli.terminal.show import (
     Outage,
+    print_hidden,
     print_message,
     print_pairs,
     print_staleness,
     print_table,
+    split_rows,
 )
 from peerupgrade.cli.terminal.values import age, moment, plain, span
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
 
@@ -134,6 +139,21 @@ class Control(Target):
         self.print_outcome(client, message)
         return ExitCode.OK
 
+    async def finish_each(
+        self,
+        client: Client,
+        names: Sequence[str],
+        send: Callable[..., Awaitable[Upgrade]],
+        result: str,
+    ) -> int:
+        """Send a command for one node after the other, until one is refused; then `finish`."""
+        *others, last = dict.fromkeys(names)
+        for name in others:
+            await send(name=name)
+            if not self.as_json:
+                print_message(f"{name} {result}")
+        return await self.finish(client, await send(name=last), f"{last} {result}")
+
 
 DEFAULT_CONTROL = Control()
 
@@ -149,7 +169,7 @@ async def start(
 ) -> int:
     """Upgrade every node to a version, one after the other.
 
-    Each node runs five steps: drain, install, restart, verify and undrain. Its own
+    Each node runs these steps: prepare, drain, install, restart, verify and undrain. Its
     settings define them: see `peerupgrade node --help`. Without an install command,
     the rollout waits until an operator has installed the version. If a step fails,
     the rollout pauses. The master is upgraded after all other nodes, and hands over
@@ -288,34 +308,62 @@ async def resume(*, control: Control = DEFAULT_CONTROL) -> int:
 
 
 @command("upgrade retry", responds="retry_node")
-async def retry(name: NodeName, /, *, control: Control = DEFAULT_CONTROL) -> int:
-    """Retry the failed or interrupted step on one node.
+async def retry(
+    names: NodeNames = (),
+    /,
+    *,
+    all_: Annotated[bool, flag("Retry on every node whose step has failed.")] = False,
+    control: Control = DEFAULT_CONTROL,
+) -> int:
+    """Retry the failed or interrupted step on some nodes.
 
-    If the rollout has left the node out because of it, the node is upgraded after all.
+    If the rollout has left a node out because of it, the node is upgraded after all.
 
     Examples:
         peerupgrade upgrade retry n2
+        peerupgrade upgrade retry --all
     """
+    if bool(names) == all_:
+        raise ConfigError("retry needs either names of nodes or --all", hint="give one of them")
     client = connect(control)
-    upgrade = await client.retry_node(name=name, by=author(control.by), reason=control.reason)
-    return await control.finish(client, upgrade, f"{name} retries the step")
+    send = partial(client.retry_node, by=author(control.by), reason=control.reason)
+    names = names or await _failed_nodes(client)
+    return await control.finish_each(client, names, send, "retries the step")
+
+
+async def _failed_nodes(client: Client) -> tuple[str, ...]:
+    """Return the nodes whose step has failed or was interrupted.
+
+    Raises:
+        RefusedError: there are none.
+    """
+    rollout = (await client.upgrade()).rollout
+    members = rollout.members if rollout is not None else ()
+    failed = tuple(one.name for one in members if one.step_state in ("failed", "unknown"))
+    if not failed:
+        raise RefusedError(
+            "no step has failed on any node",
+            rule=Rule.NOTHING_TO_RETRY,
+            hint="peerupgrade upgrade status shows the state of each node",
+        )
+    return failed
 
 
 @command("upgrade skip", responds="skip_node")
-async def skip_(name: NodeName, /, *, now: _Now = False, control: Control = DEFAULT_CONTROL) -> int:
-    """Leave a node out of the rollout; it keeps its installed version.
+async def skip_(
+    names: NodeNames, /, *, now: _Now = False, control: Control = DEFAULT_CONTROL
+) -> int:
+    """Leave nodes out of the rollout; they keep their installed versions.
 
-    If the node is down, it comes back once its current step has ended.
+    If a node is down, it comes back once its current step has ended.
 
     Examples:
         peerupgrade upgrade skip n2 --reason "its disk is full"
-        peerupgrade upgrade skip n2 --now
+        peerupgrade upgrade skip n2 n3 --now
     """
     client = connect(control)
-    upgrade = await client.skip_node(
-        name=name, by=author(control.by), reason=control.reason, now=now
-    )
-    return await control.finish(client, upgrade, f"{name} is skipped")
+    send = partial(client.skip_node, by=author(control.by), reason=control.reason, now=now)
+    return await control.finish_each(client, names, send, "is skipped")
 
 
 @command("upgrade abort", responds="abort_upgrade")
@@ -412,6 +460,11 @@ def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
         is_below = len(why) > _NOTE_CHARS_MAX and why in told.get(member.name, "")
         return note.replace(why, "see below") if is_below else note
 
+    def is_notable(member: RolloutMember) -> bool:
+        is_up = member.membership == "serving" and member.reachable is not False
+        return rollout_progress.is_busy(member) or not is_up or bool(note_on(member))
+
+    shown, hidden = split_rows(rollout.members, is_notable)
     print()
     print_table(
         ("NODE", "ZONE", "INSTALLED", "MEMBERSHIP", "STATE", "STEP", "NOTE"),
@@ -425,9 +478,10 @@ def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
                 rollout_progress.step_text(member) if rollout_progress.has_step(member) else "",
                 note_on(member),
             )
-            for member in rollout.members
+            for member in shown
         ),
     )
+    print_hidden(Counter(member.state.replace("_", " ") for member in hidden))
 
 
 def _health_text(health: Health | None, now_ms: int | None) -> str:
@@ -445,7 +499,7 @@ def _pairs(upgrade: Upgrade) -> Iterator[tuple[str, str]]:
     else:
         yield from _rollout_lines(upgrade, rollout)
     for ended in filter(None, (upgrade.last_rollout, upgrade.last_task)):
-        skipped = f", without {', '.join(map(plain, ended.skipped))}" if ended.skipped else ""
+        skipped = f", without {plain(join_names(ended.skipped))}" if ended.skipped else ""
         cause = f" because {plain(ended.cause)}" if ended.cause else ""
         how = f"{plain(ended.task or ended.version)} {plain(ended.outcome)}{cause}{skipped}"
         yield "last", f"{how} at {moment(ended.ended_at)}, took {span(ended.duration_s)}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
@@ -17,11 +18,20 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
-from peerupgrade.cli.terminal.show import print_item, print_pairs, print_staleness, print_table
+from peerupgrade.cli.terminal.show import (
+    print_hidden,
+    print_item,
+    print_pairs,
+    print_staleness,
+    print_table,
+    split_rows,
+)
 from peerupgrade.cli.terminal.values import age, counted, local_moment, plain, span, yes_no
+from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode
 
 _AFTER = {"all": "once all earlier nodes are back", "resume": "after upgrade resume"}
+_FIRST_NODES = 20  # that a long plan shows
 
 _Sample = Annotated[
     int,
@@ -44,7 +54,7 @@ async def plan(
     """Show what an upgrade would do and what blocks it; changes nothing.
 
     The options are those of `upgrade start`. The plan shows the order and batches of
-    the nodes, the next window, blockers, steps, and the estimated duration. The
+    the nodes, the next window, blockers, hooks, and the estimated duration. The
     conversion is rehearsed if the answering node has the codecs. Exit code: 0 if the
     upgrade can start, 5 if something blocks it.
 
@@ -90,6 +100,8 @@ def _print_order(plan: UpgradePlan) -> None:
     rows += [("done", node) for node in plan.done or ()]
     if not rows:
         return
+    first_names = {node.name for node in plan.order[:_FIRST_NODES]}
+    rows, hidden = split_rows(rows, lambda row: row[1].name in first_names or any(_notes(row[1])))
     print()
     print_table(
         ("BATCH", "NODE", "INSTALLED", "ZONE", "MEMBERSHIP", "START", "NOTE"),
@@ -106,6 +118,7 @@ def _print_order(plan: UpgradePlan) -> None:
             for batch, node in rows
         ),
     )
+    print_hidden(Counter("done" if batch == "done" else "to upgrade" for batch, _ in hidden))
 
 
 def _delay(from_ms: int | None, at_ms: int | None) -> str:
@@ -133,14 +146,14 @@ def _plan_lines(plan: UpgradePlan) -> Iterator[tuple[str, str]]:
         yield "start", _start_text(plan)
         yield "duration", _duration_text(plan)
     if plan.skipped:
-        names = ", ".join(map(plain, plan.skipped))
+        names = plain(join_names(plan.skipped))
         yield "without", f"{names}: the acting version is held back until they have it"
     yield from _zone_lines(plan)
     for migration in plan.steps:
-        nodes = ", ".join(map(plain, migration.nodes))
-        yield plain(migration.phase), f"{plain(migration.version)}: steps of {nodes or '-'}"
+        nodes = plain(join_names(migration.nodes))
+        yield plain(migration.phase), f"{plain(migration.version)}: hooks of {nodes}"
     if plan.done == () and plan.order:
-        what = f"steps and formats of {plain(plan.version)}"
+        what = f"hooks and formats of {plain(plan.version)}"
         yield "unknown", f"{what}: no member has this version yet"
     if plan.no_rehearsal:
         yield "rehearsal", f"none: {plain(plan.no_rehearsal)}"

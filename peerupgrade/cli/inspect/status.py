@@ -24,6 +24,8 @@ from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
 from peerupgrade.core.model.history import change_text
 from peerupgrade.errors import ExitCode
 
+_DEGRADED_MAX = 10
+
 
 @command("status", responds="cluster")
 async def status(
@@ -195,8 +197,9 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str
         yield "freeze", f"{plain(freeze.period)}: {plain(freeze.reason)} ({plain(freeze.by)})"
     yield "members", _members_text(cluster)
     if cluster.degraded:
-        found = (f"{plain(one.name)} {state_text(one, now_ms)}" for one in cluster.degraded)
-        yield "degraded", "; ".join(found)
+        named, more = cluster.degraded[:_DEGRADED_MAX], len(cluster.degraded) - _DEGRADED_MAX
+        found = "; ".join(f"{plain(one.name)} {state_text(one, now_ms)}" for one in named)
+        yield "degraded", f"{found}; and {more} more" if more > 0 else found
     count = cluster.blocker_count
     yield "blockers", "none" if count == 0 else f"{plain(count)}, see: peerupgrade why"
 

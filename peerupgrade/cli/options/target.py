@@ -26,6 +26,10 @@ _NODE = Group("Node to ask")
 _OUTPUT = Group("Output")
 
 NodeName: TypeAlias = Annotated[str, Parameter(help="Name of the node.")]
+NodeNames: TypeAlias = Annotated[
+    tuple[str, ...],
+    Parameter(name="NAME", negative="", show_default=False, help="Names of one or more nodes."),
+]
 Output: TypeAlias = Annotated[
     Literal["table", "json"],
     Parameter(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from peerupgrade.api.client import Client
@@ -9,9 +10,10 @@ from peerupgrade.api.concerns import find_concerns, make_headline
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
-from peerupgrade.cli.terminal.values import plain, span
+from peerupgrade.cli.terminal.values import counted, plain, span
 
 _LASTING_REPORTS = 2
+_NAMED_MAX = 10  # more nodes that are down are counted by their step
 
 
 async def headline_text(
@@ -29,13 +31,13 @@ def goal_text(rollout: Rollout) -> str:
 
 def short_progress(rollout: Rollout) -> str:
     """Describe the progress, with the current step of each node that is down."""
-    parts = [_bar(rollout)]
-    parts += [
-        f"{plain(member.name)} {step_text(member)}"
-        for member in rollout.members
-        if _is_busy(member)
-    ]
-    return ", ".join(parts)
+    busy = [member for member in rollout.members if is_busy(member)]
+    if len(busy) <= _NAMED_MAX:
+        parts = [f"{plain(member.name)} {step_text(member)}" for member in busy]
+    else:
+        counts = Counter(map(step_text, busy))
+        parts = [f"{counted(count, 'node')} {step}" for step, count in counts.items()]
+    return ", ".join([_bar(rollout), *parts])
 
 
 def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
@@ -51,14 +53,13 @@ class Delays:
     """What a rollout waits for: a freeze while no node is down, or at any time an operator."""
 
     def __init__(self) -> None:
-        self._reports: dict[
-            tuple[str, tuple[str, ...]], int
-        ] = {}  # code and subject -> consecutive ones
+        # Code and subjects -> consecutive reports.
+        self._reports: dict[tuple[str, tuple[str, ...]], int] = {}
 
     def lasting(self, upgrade: Upgrade) -> list[str]:
         """Describe what the last report had, too, each once."""
         rollout = upgrade.rollout
-        is_idle = rollout is not None and not any(map(_is_busy, rollout.members))
+        is_idle = rollout is not None and not any(map(is_busy, rollout.members))
         found = {
             (one.code, one.subjects): one
             for one in find_concerns(upgrade.blockers)
@@ -79,7 +80,7 @@ def has_step(member: RolloutMember) -> bool:
     return member.state == "in_progress" or (member.state == "waiting" and member.step is not None)
 
 
-def _is_busy(member: RolloutMember) -> bool:
+def is_busy(member: RolloutMember) -> bool:
     """True unless the node only waits, for example with the version prepared."""
     return has_step(member) and member.step_state != "ended"
 

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
 
 import msgspec
 
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.cli.terminal.values import moment, plain
 
+_Row = TypeVar("_Row")
+
 _LAST_COLUMN_MIN = 16
+_ROWS_MAX = 60
 
 
 def print_json(value: dict[str, Any]) -> None:
@@ -81,6 +84,22 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> No
     for row in cells:
         table.add_row(*(Text(cell, overflow="fold") for cell in row))
     _print(table)
+
+
+def split_rows(
+    rows: Sequence[_Row], is_notable: Callable[[_Row], bool]
+) -> tuple[list[_Row], list[_Row]]:
+    """Return the rows to show, and the others: of a long table, only notable ones are shown."""
+    if len(rows) <= _ROWS_MAX:
+        return list(rows), []
+    return [row for row in rows if is_notable(row)], [row for row in rows if not is_notable(row)]
+
+
+def print_hidden(counts: Mapping[str, int]) -> None:
+    """Say how many nodes of each kind a table has left out."""
+    if counts:
+        kinds = ", ".join(f"{count} {plain(kind)}" for kind, count in counts.items())
+        print(f"not shown: {kinds}; -o json lists every node")
 
 
 def print_item(head: str, lines: Iterable[str]) -> None:
