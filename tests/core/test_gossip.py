@@ -7,8 +7,9 @@ import pytest
 
 from benchmarks.gossip_crowd import GossipCrowd
 from peerupgrade.core.gossip.machine import newer_record_in
-from peerupgrade.core.messages.effects import Emit
+from peerupgrade.core.messages.effects import Emit, SendPacket
 from peerupgrade.core.messages.packets import Condition, Digest, Update
+from peerupgrade.core.model.member import MembershipState
 from tests.core.builders import record
 from tests.support.values import replace
 
@@ -49,6 +50,22 @@ def test_a_change_reaches_every_node_at_constant_cost(count, loss):
     ]
     assert len(knowing) >= count * (1.0 if loss == 0 else 0.99)
     assert sum(made.sent.values()) <= BUDGET * count
+
+
+def test_the_last_new_version_is_forwarded_after_the_raise_has_begun():
+    made = GossipCrowd(Random(1))
+    made.gather(5, probing=False)
+
+    def packets_of(name):
+        node = made.nodes[name]
+        serving = {"membership": MembershipState.SERVING, "operating": "1.0"}
+        effects = node.update_own(made.agenda.now_s, replace(node.me, installed=V2, **serving))
+        made.carry_out(name, effects)
+        made.run(made.agenda.now_s + 0.3)
+        return sum(isinstance(effect, SendPacket) for effect in effects)
+
+    assert [packets_of(name) for name in made.nodes] == [4, 4, 4, 4, 0]
+    assert {one.roster.heartbeats["n000004"].installed for one in made.nodes.values()} == {V2}
 
 
 def test_lost_news_is_repaired_by_the_next_pings():

@@ -44,7 +44,7 @@ from tests.support.values import replace
 
 def began(view, steps=None, **settings):
     """A master that has just read the store."""
-    master = Master(Timers(), steps=DueHooks(steps or {}), **settings)
+    master = Master(Timers(), hooks=DueHooks(steps or {}), **settings)
     assert isinstance(master.begin(0.0, 4, "token", True)[0], WatchMembers)
     (read,) = master.members_subscribed(0.0)
     assert isinstance(read.request, ReadSnapshot)
@@ -106,9 +106,9 @@ def test_changes_of_members_that_arrive_together_count_as_if_one_by_one():
     together, one_by_one = (began(snapshot(record(), member("a", "1.0")))[0] for _ in range(2))
     old = MemberChanged("old", member("old"), 7)
     changes = [MemberChanged(name, member(name), 8 + at) for at, name in enumerate("bcd")]
-    together.receive_news(1.0, [old, *changes])
+    together.receive_members(1.0, [old, *changes])
     for change in changes:
-        one_by_one.receive_news(1.0, [change])
+        one_by_one.receive_members(1.0, [change])
     assert together.snapshot == one_by_one.snapshot
     assert set(together.snapshot.members) == set("abcd")
 
@@ -195,6 +195,13 @@ def test_a_conflict_with_changes_that_have_arrived_needs_no_read():
     (again,) = master.replied(1.0, asked.call, conflict)
     assert again.request.members_revision == known + 1
     assert requested(master.replied(1.0, again.call, conflict)) == [ReadSnapshot()]
+
+
+def test_a_record_that_the_master_has_causes_no_decision(monkeypatch):
+    master, _ = began(snapshot(record(), member("a")))
+    monkeypatch.setattr(Master, "decide", lambda *_: ["decided"])
+    assert master.receive_record(1.0, record()) == []
+    assert master.receive_record(1.0, record(revision=record().revision + 1)) == ["decided"]
 
 
 def test_a_fenced_master_writes_nothing():
