@@ -35,9 +35,9 @@ from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.command_runs import WRITABLE_HINT
 from peerupgrade.agent.handover import RunningProgram, read_left_running, write_left_running
 from peerupgrade.agent.program_run import SEE_LOG, ProgramRun, ProgramStarter, UnstoppableError
+from peerupgrade.agent.program_succession import Succession
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.steps import TurnSteps
-from peerupgrade.agent.succession import Succession
 from peerupgrade.core.membership.health import STEADY_S, Supervision
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.inputs import ProgramState

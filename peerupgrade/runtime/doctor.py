@@ -12,9 +12,9 @@ from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys, partition_names
+from peerupgrade.adapters.redis.plain_client import open_client
 from peerupgrade.adapters.redis.preflight import preflight, problems
 from peerupgrade.adapters.redis.url import host_port
-from peerupgrade.adapters.redis.visitor import open_client
 from peerupgrade.api.node_view import Finding
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.messages.replies import Failed, SnapshotRead

@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.mastership.leases import exclusion_times_ms, next_exclusion
+from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms, next_exclusion
 from peerupgrade.core.messages.effects import SetTimer
 from peerupgrade.core.messages.replies import Done, Fenced, Refused, SnapshotRead, Unverified, View
 from peerupgrade.core.messages.requests import Exclude, ReadSnapshot

@@ -1,4 +1,4 @@
-"""A lock server in Redis or Valkey.
+"""The master's lock on one Redis or Valkey server.
 
 Theory of operation: a call never takes longer than `lock_timeout_s`, whatever the server does. A
 separate task opens the connection and continues after a call has timed out, so that the next call

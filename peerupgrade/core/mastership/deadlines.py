@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peerupgrade.core.mastership.leases import exclusion_times_ms
+from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade

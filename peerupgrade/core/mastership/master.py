@@ -19,7 +19,7 @@ from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.mastership.due_hooks import DueHooks
-from peerupgrade.core.mastership.leases import next_exclusion, with_renewed_lease
+from peerupgrade.core.mastership.lease_exclusion import next_exclusion, with_renewed_lease
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MasterHeartbeat,

@@ -1,4 +1,4 @@
-"""The application's hooks of an upgrade: their registration, and how a job of them runs.
+"""The application's `before` hooks and migrations: their registration, and how they run.
 
 Theory of operation: a job runs on the master, one hook after the other, each from the checkpoint in
 the store. Every checkpoint carries the epoch of the mastership, so the store rejects those of a
