@@ -26,7 +26,7 @@ _HTML = "text/html; charset=utf-8"
 _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 
 
-class NodeEndpoints:
+class NodeOperations:
     """The answering node."""
 
     live = Get(
@@ -82,7 +82,7 @@ class NodeEndpoints:
     )
 
 
-class PageEndpoints:
+class PageOperations:
     """Pages for browsers."""
 
     guide = Get(
@@ -140,7 +140,7 @@ class PageEndpoints:
     )
 
 
-class ClusterEndpoints:
+class ClusterOperations:
     """The cluster and its acting version."""
 
     cluster = Get(
@@ -183,7 +183,7 @@ class ClusterEndpoints:
     )
 
 
-class MemberEndpoints:
+class MemberOperations:
     """Members."""
 
     members = Get("/v1/members", NoParameters, Members, "List the members.")
@@ -220,7 +220,7 @@ class MemberEndpoints:
     )
 
 
-class DataEndpoints:
+class DataOperations:
     """Shared data."""
 
     pause_data = Post("/v1/data/pause", Reason, status.ClusterRecord, "Pause data conversion.")
@@ -241,7 +241,7 @@ class DataEndpoints:
     )
 
 
-class UpgradeEndpoints:
+class UpgradeOperations:
     """Rollouts and downgrades."""
 
     upgrade = Get(
@@ -320,12 +320,12 @@ class UpgradeEndpoints:
 
 
 class Contract(
-    NodeEndpoints,
-    PageEndpoints,
-    ClusterEndpoints,
-    MemberEndpoints,
-    DataEndpoints,
-    UpgradeEndpoints,
+    NodeOperations,
+    PageOperations,
+    ClusterOperations,
+    MemberOperations,
+    DataOperations,
+    UpgradeOperations,
 ):
     """The endpoints, as attributes."""
 

@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from peerupgrade.core.model.hooks import HookState, Job
+from peerupgrade.core.model.hooks import Job, StepState
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import HealthState, Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
@@ -351,7 +351,7 @@ def completed_once(completed: Collection[str], completion: str) -> str | None:
 
 
 def hook_progresses(
-    known: HookState | None, saved: HookState, epoch: int, newest_epoch: int
+    known: StepState | None, saved: StepState, epoch: int, newest_epoch: int
 ) -> str | None:
     """S17: only the newest master saves a hook; its progress never falls, and it succeeds once."""
     if epoch != newest_epoch:
@@ -364,7 +364,7 @@ def hook_progresses(
 
 
 def hooks_have_run(
-    job: Job, announced: Collection[Version], hooks: Iterable[HookState]
+    job: Job, announced: Collection[Version], hooks: Iterable[StepState]
 ) -> str | None:
     """S17: the hooks that a version requires have succeeded.
 

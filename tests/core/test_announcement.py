@@ -42,7 +42,7 @@ def test_a_member_acknowledges_a_raise_without_its_disk_and_the_store():
     bench.feed(BroadcastReceived(RecordChanged(bench.store.record)))  # it may come twice
     (told,) = bench.waiting(SendToMaster)
     floor = bench.store.record.floor_revision
-    assert told.news == FloorAcknowledged("a", bench.membership.incarnation, 3, floor)
+    assert told.message == FloorAcknowledged("a", bench.membership.incarnation, 3, floor)
     assert bench.waiting(Persist) == bench.waiting(CallStore) == []
 
 

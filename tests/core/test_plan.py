@@ -11,7 +11,7 @@ from peerupgrade.core.messages.replies import Admitted, Refused
 from peerupgrade.core.messages.requests import Admit
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, Slot
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.rollout import EndedRollout
@@ -20,7 +20,7 @@ from peerupgrade.core.planning.capacity import Zone
 from peerupgrade.core.planning.deployment import can_deploy
 from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.forecast import After
-from peerupgrade.core.planning.migrations import PlannedSteps
+from peerupgrade.core.planning.migrations import PlannedHooks
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
@@ -338,22 +338,22 @@ def test_a_cluster_without_a_possible_raise_shows_why(view, code):
 
 
 def test_steps_above_the_completed_ones_would_run():
-    steps = dict.fromkeys(HookPhase, tuple(map(V, ("1.0", "1.5", "2.0", "3.0"))))
+    steps = dict.fromkeys(StepPhase, tuple(map(V, ("1.0", "1.5", "2.0", "3.0"))))
     view = snapshot(
         record("1.5", data=V("1.0")), member("a", "3.0", steps=steps), member("b", "1.5")
     )
     assert planned(view).steps == (
-        PlannedSteps(HookPhase.BEFORE, V("2.0"), ("a",)),
-        PlannedSteps(HookPhase.MIGRATION, V("1.5"), ("a",)),
-        PlannedSteps(HookPhase.MIGRATION, V("2.0"), ("a",)),
+        PlannedHooks(StepPhase.BEFORE, V("2.0"), ("a",)),
+        PlannedHooks(StepPhase.MIGRATION, V("1.5"), ("a",)),
+        PlannedHooks(StepPhase.MIGRATION, V("2.0"), ("a",)),
     )
 
 
 def test_completed_before_steps_do_not_run_again():
-    both = dict.fromkeys(HookPhase, (V("2.0"),))
+    both = dict.fromkeys(StepPhase, (V("2.0"),))
     raising = record(floor=V("2.0"), prepared=V("2.0"))
     plan = planned(snapshot(raising, member("a", "2.0", steps=both)))
-    assert plan.steps == (PlannedSteps(HookPhase.MIGRATION, V("2.0"), ("a",)),)
+    assert plan.steps == (PlannedHooks(StepPhase.MIGRATION, V("2.0"), ("a",)),)
 
 
 NOTES = {"notes": (V("1.0"), V("2.0"))}

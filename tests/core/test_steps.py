@@ -7,7 +7,7 @@ from peerupgrade.core.messages.effects import RunHooks, StopHooks
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.messages.requests import SaveStep
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import HookPhase, HookState, Job
+from peerupgrade.core.model.hooks import Job, StepPhase, StepState
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -19,10 +19,10 @@ from tests.core.test_master import began, read, requested
 from tests.support.values import replace
 
 HAS = {"before": (V("2.0"),), "migration": (V("2.0"),)}
-STEPS = {HookPhase.BEFORE: frozenset({V("2.0")}), HookPhase.MIGRATION: frozenset({V("2.0")})}
-BEFORE = Job(HookPhase.BEFORE, V("1.0"), V("2.0"))
+STEPS = {StepPhase.BEFORE: frozenset({V("2.0")}), StepPhase.MIGRATION: frozenset({V("2.0")})}
+BEFORE = Job(StepPhase.BEFORE, V("1.0"), V("2.0"))
 BEGUN = record(upgrade=UpgradeInProgress("1.0", 1))
-MIGRATION = Job(HookPhase.MIGRATION, V("1.0"), V("2.0"))
+MIGRATION = Job(StepPhase.MIGRATION, V("1.0"), V("2.0"))
 
 
 def raising(**changes):
@@ -43,9 +43,9 @@ def at(the_record, *states, steps=HAS, **changes):
     return snapshot(the_record, one, steps={one.key: one for one in states}, **changes)
 
 
-def state(done=0, total=0, phase=HookPhase.BEFORE, version="2.0", **changes):
+def state(done=0, total=0, phase=StepPhase.BEFORE, version="2.0", **changes):
     began = {"started_at_ms": 990_000}
-    return HookState(phase, V(version), "fill", done=done, total=total, **(began | changes))
+    return StepState(phase, V(version), "fill", done=done, total=total, **(began | changes))
 
 
 def test_the_acting_version_rises_after_the_before_steps():
@@ -107,8 +107,8 @@ def test_migrations_stay_due_after_their_programs_have_left(others):
     view = snapshot(raised_with_steps(), member("b", "2.0"), *others)
     assert due_hooks(view) == {V("2.0")}
     (waits,) = [one for one in all_blockers(view, 1_000_000) if one.code is DataCode.MIGRATION]
-    assert waits.remedy == "start a program that registers the steps of 2.0"
-    finished = state(3, 3, phase=HookPhase.MIGRATION, finished=True)
+    assert waits.remedy == "start a program that registers the hooks of 2.0"
+    finished = state(3, 3, phase=StepPhase.MIGRATION, finished=True)
     assert due_hooks(replace(view, steps={finished.key: finished})) == frozenset()
 
 
@@ -205,15 +205,15 @@ def codes(view):
 
 
 def test_blockers_show_the_progress_of_steps():
-    waits = (DataCode.BEFORE_STEP, "2.0", "the steps before 2.0 have not begun")
+    waits = (DataCode.BEFORE_STEP, "2.0", "the hooks before 2.0 have not begun")
     assert waits in codes(at(raising()))
-    half = "step 'fill' for 2.0: [##########..........] 5 of 10 done, about 10 s left"
+    half = "hook 'fill' for 2.0: [##########..........] 5 of 10 done, about 10 s left"
     assert (DataCode.BEFORE_STEP, "2.0 fill", half) in codes(at(raising(), state(5, 10)))
-    failed = "step 'fill' for 2.0 failed: no room"
+    failed = "hook 'fill' for 2.0 failed: no room"
     assert (DataCode.BEFORE_STEP, "2.0 fill", failed) in codes(
         at(raising(), state(5, 10, failure="no room"))
     )
     runs = (DataCode.MIGRATION, "2.0 fill", "migration 'fill' for 2.0 is running")
-    assert runs in codes(at(settled(), state(phase=HookPhase.MIGRATION)))
+    assert runs in codes(at(settled(), state(phase=StepPhase.MIGRATION)))
     finished = state(10, 10, finished=True)
     assert not any(code is DataCode.BEFORE_STEP for code, *_ in codes(at(raising(), finished)))

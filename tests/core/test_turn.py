@@ -433,18 +433,18 @@ def test_a_program_goes_on_during_the_upgrade_while_it_behaves_as_the_cluster_do
     assert not away.is_program_kept, "it starts, and learns from the store where it is"
     away.state = NodeState.AWAY
     assert away.is_program_kept
-    away.operation.failures = 1  # the program was not told
+    away.switch.failures = 1  # the program was not told
     assert not away.is_program_kept
-    away.operation.failures = 0
+    away.switch.failures = 0
     away.view = View(replace(GIVEN, acting=V("1.5"), revision=99), "server")
     assert not away.is_program_kept, "the raise had begun before the node was away"
     away.view = View(GIVEN, "server")
-    away.operation.has_operated = True
-    away.operation.raised_revision = GIVEN.raised_revision
+    away.switch.has_operated = True
+    away.switch.raised_revision = GIVEN.raised_revision
     assert away.is_program_kept
-    away.operation.raised_revision -= 1
+    away.switch.raised_revision -= 1
     assert not away.is_program_kept, "the node had missed a raise, and has its record only now"
-    away.operation.has_operated = False
+    away.switch.has_operated = False
     for task, goes_on in (("restart", True), ("reboot", False)):
         away.disk.saved = replace(memory, turn_progress=replace(INSTALLING, task=task))
         assert away.is_program_kept == goes_on

@@ -166,7 +166,7 @@ async def test_an_old_master_saves_no_progress(cluster):
     await upgrade(cluster, "a", lambda node: node.before("2.0")(keep))
     await cluster.data_is("2.0")
     (late,) = kept
-    with pytest.raises(RefusedError, match="the step is no longer due"):
+    with pytest.raises(RefusedError, match="the hook is no longer due"):
         await late.save({"row": 2})
     progress = late._progress
     run = RunHooks(progress._run.job, 1, "an older token")
@@ -196,5 +196,5 @@ async def test_invalid_checkpoints_and_names_are_refused(cluster):
     assert "cannot be stored" in caught[1]
     assert "has 70002 bytes, the limit is 65536" in caught[2]
     node.before("3.0", name="x")(bad)
-    with pytest.raises(ConfigError, match="has two steps with the name 'x'"):
+    with pytest.raises(ConfigError, match="has two hooks with the name 'x'"):
         node.before("3.0", name="x")(bad)

@@ -165,7 +165,7 @@ async def test_a_repeated_schedule_is_waited_for_until_it_is_replaced(
         blocker = await drain_blocker(app.node)
         assert "a schedule of taskiq_app:send_mail from 1.0 keeps sending" in blocker.evidence
         assert not blocker.in_progress
-        assert caplog.text.count("a step (migration) for 2.0 failed") == 1
+        assert caplog.text.count("a hook (migration) for 2.0 failed") == 1
         await schedule(source, **when, to="bob")
         assert [one.labels[VERSION] for one in source.added] == ["1.0", "2.0"]
         await source.delete_schedule(second.schedule_id)

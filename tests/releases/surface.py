@@ -24,7 +24,7 @@ from peerupgrade.cli.reference import _response, _type
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
@@ -47,7 +47,7 @@ _MODULES = (
     *(f"peerupgrade.integrations.{name}" for name in ("arq", "faststream", "prefork", "taskiq")),
 )
 # What stands in the store, in packets and on disk; a release that does not know one cannot read it.
-_WORDS = (MembershipState, HealthState, TurnStep, TurnState, HookPhase, OnUnhealthy, Condition)
+_WORDS = (MembershipState, HealthState, TurnStep, TurnState, StepPhase, OnUnhealthy, Condition)
 _SHOWN = (EventName, HistoryKind, DecisionKind, Rule)
 
 

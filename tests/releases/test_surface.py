@@ -51,9 +51,6 @@ def test_changes_must_be_announced_and_removals_are_forbidden():
 
 
 def test_the_guide_has_the_protocol_levels_of_this_release():
-    _, row = next(
-        line.strip("| ").split(" | ", 1)
-        for line in page("deploy").splitlines()
-        if line.startswith("| next")
+    assert f"and the next one {LOWEST_LEVEL} to {HIGHEST_LEVEL}." in " ".join(
+        page("deploy").split()
     )
-    assert row == f"{LOWEST_LEVEL} to {HIGHEST_LEVEL}"

@@ -33,7 +33,7 @@ READERS = {
     "member in the store": _fields(wire.member_from_fields),
     "tombstone in the store": _fields(wire.tombstone_from_fields),
     "slot in the store": _fields(wire.slot_from_fields),
-    "step in the store": _fields(wire.hook_from_fields),
+    "step in the store": _fields(wire.step_from_fields),
     "RecordChanged": wire.broadcast_from_text,
     "MemberChanged": wire.broadcast_from_text,
     "MasterHeartbeat": wire.broadcast_from_text,

@@ -86,12 +86,12 @@ from peerupgrade.wire import (
     RecordChange,
     broadcast_from_text,
     broadcast_to_text,
-    hook_from_fields,
     member_from_fields,
     record_from_fields,
     record_to_fields,
     request_to_fields,
     slot_from_fields,
+    step_from_fields,
     tombstone_from_fields,
 )
 from peerupgrade.wire.record_changes import mark_of, rollout_change, with_known
@@ -497,7 +497,7 @@ def _snapshot(
             name: _collection(_map(about), _map(parked), int(skipped))
             for name, about, parked, skipped in zip(*[iter(collections)] * 4, strict=True)
         },
-        steps={key: hook_from_fields(_decode(text)) for key, text in _map(steps).items()},
+        steps={key: step_from_fields(_decode(text)) for key, text in _map(steps).items()},
     )
 
 

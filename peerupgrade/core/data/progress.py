@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.hooks import StepState
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
@@ -107,7 +107,7 @@ def _progress(
 class HookProgress(Struct, frozen=True):
     """Progress of a hook that has begun; `remaining_s` is an estimate, None if unknown."""
 
-    state: HookState
+    state: StepState
     remaining_s: float | None
 
     @property
@@ -192,7 +192,7 @@ def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
     ]
 
 
-def _remaining_s(state: HookState, now_ms: int) -> float | None:
+def _remaining_s(state: StepState, now_ms: int) -> float | None:
     if not 0 < state.done <= state.total:
         return None
     took_s = max(0, now_ms - state.started_at_ms) / 1000

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
@@ -32,7 +32,7 @@ class NodeConfig(Struct, frozen=True):
     # Collections that the program can convert, each with the formats that it reads and writes.
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     # Versions for which the program has registered hooks, by phase.
-    steps: Mapping[HookPhase, frozenset[Version]] = msgspec.field(default_factory=dict)
+    steps: Mapping[StepPhase, frozenset[Version]] = msgspec.field(default_factory=dict)
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
     prepares: bool = False  # whether there is a prepare step

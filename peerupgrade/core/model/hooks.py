@@ -1,4 +1,4 @@
-"""Hooks that the application registers, and their progress."""
+"""Hooks that the application registers, and their progress. Released names call them steps."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from msgspec import Struct
 from peerupgrade.core.model.versions import Version
 
 
-class HookPhase(StrEnum):
+class StepPhase(StrEnum):
     """When hooks of the application run."""
 
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
     MIGRATION = "migration"  # after all members have settled, before the data version rises
 
 
-class HookState(Struct, frozen=True):
+class StepState(Struct, frozen=True):
     """Progress of one hook of the application.
 
     Attributes:
@@ -50,7 +50,7 @@ class HookState(Struct, frozen=True):
 class Job(Struct, frozen=True):
     """The hooks of one phase that a raise requires: those of the versions in (above, upto]."""
 
-    phase: HookPhase
+    phase: StepPhase
     above: Version
     upto: Version
 

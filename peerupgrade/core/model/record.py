@@ -13,7 +13,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze, Hold
-from peerupgrade.core.model.hooks import HookPhase, Job
+from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
@@ -270,17 +270,17 @@ class ClusterRecord(Struct, frozen=True):
         # mutant: R37 steps
         if self.is_raising and self.prepared != self.floor and not self.awaits_probation:
             assert self.floor is not None
-            return Job(HookPhase.BEFORE, self.acting, self.floor)
+            return Job(StepPhase.BEFORE, self.acting, self.floor)
         if self.is_settled and self.data != self.acting:
             assert self.data is not None
-            return Job(HookPhase.MIGRATION, self.data, self.acting)
+            return Job(StepPhase.MIGRATION, self.data, self.acting)
         return None
 
     @property
     def is_job_paused(self) -> bool:
         """True while migrations are paused, together with the conversion."""
         job = self.job
-        return job is not None and job.phase is HookPhase.MIGRATION and self.pause is not None
+        return job is not None and job.phase is StepPhase.MIGRATION and self.pause is not None
 
 
 def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:

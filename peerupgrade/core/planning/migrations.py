@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from peerupgrade.core.data.progress import CollectionProgress, conversion_progress_to, hook_versions
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.model.hooks import HookPhase, Job
+from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot, members_by_name
 from peerupgrade.core.model.versions import Version
@@ -20,7 +20,7 @@ _LAG_MS = 1000  # by which the master's estimate of the store's clock may be beh
 class PlannedHooks(Struct, frozen=True):
     """Hooks that would run, and the members that have them."""
 
-    phase: HookPhase
+    phase: StepPhase
     version: Version
     members: tuple[str, ...]
 
@@ -48,8 +48,8 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
     assert record.prepared is not None
     assert record.data is not None
     jobs = (
-        Job(HookPhase.BEFORE, max(record.acting, record.prepared), version),
-        Job(HookPhase.MIGRATION, record.data, version),
+        Job(StepPhase.BEFORE, max(record.acting, record.prepared), version),
+        Job(StepPhase.MIGRATION, record.data, version),
     )
     found = []
     for job in jobs:

@@ -29,7 +29,7 @@ from peerupgrade.core.data.progress import format_version, hook_versions
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.names import join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import Rollout
@@ -151,7 +151,7 @@ def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Ite
     found = {(hook.phase, hook.version) for hook in snapshot.steps.values()}
     for member in snapshot.members.values():
         found |= {
-            (str(phase), version) for phase in HookPhase for version in hook_versions(member, phase)
+            (str(phase), version) for phase in StepPhase for version in hook_versions(member, phase)
         }
     for phase, version in sorted(found, key=lambda hook: (hook[1], hook[0])):
         if target < version <= acting:

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
@@ -198,7 +198,7 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
         able: names of the members that can run it.
     """
     state, code, kind = hook.state, DataCode.MIGRATION, "migration"
-    if state.phase == HookPhase.BEFORE:
+    if state.phase == StepPhase.BEFORE:
         code, kind = DataCode.BEFORE_STEP, "hook"
     evidence = f"{kind} {state.name!r} for {state.version}"
     remedy = _runners_text(able, state.version)
@@ -222,11 +222,11 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
 
 
 def hooks_not_begun(
-    phase: HookPhase, version: Version, record: ClusterRecord, able: Collection[str]
+    phase: StepPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
     """No hook of a version has begun; `able`: names of the members that can run them."""
     code, evidence = DataCode.MIGRATION, f"the migrations of {version} have not begun"
-    if phase is HookPhase.BEFORE:
+    if phase is StepPhase.BEFORE:
         code, evidence = DataCode.BEFORE_STEP, f"the hooks before {version} have not begun"
     action = _runners_text(able, version)
     return Blocker(code, str(version), record.floor_at_ms, evidence, action, is_passing=bool(able))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Reply, Unverified
 from peerupgrade.core.messages.requests import SaveStep
-from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.hooks import StepState
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.store.state import Transaction
 
@@ -24,7 +24,7 @@ def save_step(tx: Transaction, request: SaveStep) -> Reply:
         return Fenced(tx.view)
     if record.identity != tx.identity:  # R16
         return Unverified(tx.view)
-    saved = HookState(
+    saved = StepState(
         request.phase,
         request.version,
         request.name,

@@ -19,7 +19,7 @@ from peerupgrade.core.messages.broadcasts import (
 from peerupgrade.core.messages.replies import Fenced, Reply, Unverified, View
 from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredRecord, TakeSlot
 from peerupgrade.core.model.collections import CollectionView, Parked
-from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.hooks import StepState
 from peerupgrade.core.model.member import (
     Health,
     Member,
@@ -174,7 +174,7 @@ class StoreState:
     lock: LockState = field(default_factory=LockState)
     slots: dict[str, Slot] = field(default_factory=dict)
     collections: dict[str, CollectionState] = field(default_factory=dict)
-    steps: dict[str, HookState] = field(default_factory=dict)  # by `HookState.key`
+    steps: dict[str, StepState] = field(default_factory=dict)  # by `StepState.key`
     writers: dict[str, KnownWriter] | None = None
 
     def incarnation_of(self, node_id: str) -> int:

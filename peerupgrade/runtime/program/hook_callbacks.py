@@ -29,7 +29,7 @@ from peerupgrade.core.messages.replies import (
     SnapshotRead,
 )
 from peerupgrade.core.messages.requests import ReadSnapshot, SaveStep
-from peerupgrade.core.model.hooks import HookPhase, HookState
+from peerupgrade.core.model.hooks import StepPhase, StepState
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
@@ -105,7 +105,7 @@ class HookRecorder:
     """
 
     def __init__(
-        self, store: Store, run: RunHooks, state: HookState, *, keeps_types: bool = True
+        self, store: Store, run: RunHooks, state: StepState, *, keeps_types: bool = True
     ) -> None:
         self.keeps_types = keeps_types
         self._store = store
@@ -218,10 +218,10 @@ class Hooks:
 
     def __init__(self, parse: Callable[[str], Version] = parse_version) -> None:
         self._parse = parse
-        self._hooks: dict[HookPhase, list[_Hook]] = {phase: [] for phase in HookPhase}
+        self._hooks: dict[StepPhase, list[_Hook]] = {phase: [] for phase in StepPhase}
 
     def register(
-        self, phase: HookPhase, version: str, name: str, *, last: bool = False
+        self, phase: StepPhase, version: str, name: str, *, last: bool = False
     ) -> Register:
         """Make a decorator that registers a hook, by default under the name of the function.
 
@@ -251,7 +251,7 @@ class Hooks:
         return add
 
     @property
-    def versions(self) -> Mapping[HookPhase, frozenset[Version]]:
+    def versions(self) -> Mapping[StepPhase, frozenset[Version]]:
         """Versions that have hooks, by phase."""
         return {
             phase: frozenset(hook.version for hook in hooks) for phase, hooks in self._hooks.items()
@@ -268,7 +268,7 @@ class Hooks:
         keeps_types = record is not None and record.level >= TYPES_LEVEL
         # Otherwise in the order of their registration.
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
-            new = HookState(job.phase, hook.version, hook.name)
+            new = StepState(job.phase, hook.version, hook.name)
             state = saved.get(new.key, new)
             if not state.finished:
                 await _run(hook.run, HookRecorder(store, effect, state, keeps_types=keeps_types))

@@ -10,7 +10,7 @@ from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit, Operate, PersistedState
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced
 from peerupgrade.core.model.events import EventName
-from peerupgrade.core.model.hooks import HookPhase, Job
+from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.member import Health, HealthState, Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Version
@@ -290,7 +290,7 @@ class Checker:
         was = before.acting if before is not None else None
         if was is not None and record.acting is not None and record.acting > was:
             self._raised(world, store, record.acting)
-            job = Job(HookPhase.BEFORE, was, record.acting)
+            job = Job(StepPhase.BEFORE, was, record.acting)
             self.hooks.require_job_done(store, job, store_lost=self.store_lost)
         self._check_decision(world, served, record, kind)
 
@@ -332,7 +332,7 @@ class Checker:
                 self.registrations.store_verified(world.agenda.now_s)
                 self._check_layout(world, record)
             case DecisionKind.CONVERTED if before is not None and before.data and record.data:
-                job = Job(HookPhase.MIGRATION, before.data, record.data)
+                job = Job(StepPhase.MIGRATION, before.data, record.data)
                 self.hooks.require_job_done(store, job, store_lost=self.store_lost)
             case DecisionKind.COMPLETED:
                 self._completed(store, record)

@@ -8,15 +8,15 @@ from peerupgrade.core.data.progress import hook_versions
 from peerupgrade.core.invariants import hook_progresses, hooks_have_run
 from peerupgrade.core.messages.replies import Done, Fenced, Reply
 from peerupgrade.core.messages.requests import SaveStep
-from peerupgrade.core.model.hooks import HookPhase, HookState, Job
+from peerupgrade.core.model.hooks import Job, StepPhase, StepState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import require
 from peerupgrade.sim.redis_servers import SimStore
 
 
-def _no_versions() -> dict[HookPhase, set[Version]]:
-    return {phase: set() for phase in HookPhase}
+def _no_versions() -> dict[StepPhase, set[Version]]:
+    return {phase: set() for phase in StepPhase}
 
 
 @dataclass(slots=True)
@@ -24,15 +24,15 @@ class HookCheck:
     """The hooks as they were last saved.
 
     Attributes:
-        saved: by `HookState.key`.
+        saved: by `StepState.key`.
         announced: the versions that any member had hooks for since the floor rose; that member may
             be gone by now.
         newest_epoch: the epoch that the store gave last.
     """
 
     coverage: Coverage
-    saved: dict[str, HookState] = field(default_factory=dict)
-    announced: dict[HookPhase, set[Version]] = field(default_factory=_no_versions)
+    saved: dict[str, StepState] = field(default_factory=dict)
+    announced: dict[StepPhase, set[Version]] = field(default_factory=_no_versions)
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
@@ -48,7 +48,7 @@ class HookCheck:
 
     def _note_announced(self, store: SimStore) -> None:
         for member in store.state.members.values():
-            for phase in HookPhase:
+            for phase in StepPhase:
                 self.announced[phase] |= hook_versions(member, phase)
 
     def observe(self, store: SimStore, request: SaveStep, reply: Reply) -> None:

@@ -35,7 +35,7 @@ from peerupgrade.core.messages.broadcasts import (
 )
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import MoveRecords, Request
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnStep
@@ -367,7 +367,7 @@ class ManualCluster:
             lease_s=self.config.lease_s,
             quarantine_s=self.config.quarantine_s,
             bootstrap_expect=self.config.hosts,
-            steps={HookPhase.BEFORE: self.config.before_versions},
+            steps={StepPhase.BEFORE: self.config.before_versions},
             installs=self.config.installs,
         )
         lock = MastershipConfig(self.config.lock_servers, self.config.ttl_s)
