@@ -170,7 +170,7 @@ def install(points):
         async def run(self, *args):
             await points.around("switch", super().run(*args))
 
-    class Steps(application.Steps):
+    class Hooks(application.Hooks):
         async def run(self, *args):
             await points.around("preparation", super().run(*args))
 
@@ -193,8 +193,8 @@ def install(points):
     Formats.convert_all = armed_convert_all
     runtime_node.Node.__init__.__kwdefaults__["connect"] = armed
     runtime_node.Guards = Guards
-    application.SwitchCallbacks, application.Steps, application.TurnCallbacks = (
+    application.SwitchCallbacks, application.Hooks, application.TurnCallbacks = (
         SwitchCallbacks,
-        Steps,
+        Hooks,
         TurnCallbacks,
     )

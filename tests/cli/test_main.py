@@ -94,7 +94,7 @@ def test_a_server_that_cannot_be_is_exit_2(run, url):
         (("data", "repartition", "0"), "Must be >= 1"),
         (("node", "--lease-s", "30s"), "--lease-s is '30s', not a number"),
         (("release", "--token", "x"), "--token"),
-        (("upgrade", "retry", "n1", "n2", "n3"), "too many arguments: n2 n3: peerupgrade upgrade"),
+        (("upgrade", "start", "2", "n2", "n3"), "too many arguments: n2 n3: peerupgrade upgrade"),
         (("node", "--token", "x"), "--token"),
     ],
 )

@@ -55,8 +55,8 @@ def test_a_plan_fits_one_screen(run, node):
         ("duration", "1 node upgrade; there is no earlier rollout to estimate them from"),
         ("no zone", "1 of 1 members serve, at most 1 down at the same time"),
         ("zone east", "1 of 1 members serve, at most 0 down at the same time"),
-        ("before", "2.0: steps of n1"),
-        ("migration", "2.0: steps of n1"),
+        ("before", "2.0: hooks of n1"),
+        ("migration", "2.0: hooks of n1"),
         ("warning", "no health checks on n2: a 2.0 that crashes there goes unnoticed; set"),
         ("", "health_url, health_command or run on the node"),
         ("warning", "no bake time: the acting version rises as soon as the last node has"),
@@ -73,7 +73,7 @@ def test_a_plan_fits_one_screen(run, node):
 def test_a_plan_does_not_know_an_uninstalled_version(run, node):
     node.knows(members={"n2": N2})
     out = run("upgrade", "plan", "2.0")[1]
-    assert ("unknown", "steps and formats of 2.0: no member has this version yet") in pairs(out)
+    assert ("unknown", "hooks and formats of 2.0: no member has this version yet") in pairs(out)
     assert pairs(out)[0] == ("upgrade", "1.0 -> 2.0")
     assert ("capacity", "1 of 1 members serve, at most 1 down at the same time") in pairs(out)
 

@@ -29,14 +29,14 @@ class SlowToStop:
             self.running -= 1
 
 
-async def test_a_step_never_runs_twice_at_once_however_often_it_is_stopped_and_started():
-    steps, tasks = SlowToStop(), []
+async def test_a_hook_never_runs_twice_at_once_however_often_it_is_stopped_and_started():
+    hooks, tasks = SlowToStop(), []
 
     def spawn(coroutine):
         tasks.append(asyncio.create_task(coroutine))
         return tasks[-1]
 
-    application = SimpleNamespace(steps=steps)
+    application = SimpleNamespace(hooks=hooks)
     runner = ApplicationRunner(application, None, lambda _input: None, spawn)
     run = RunHooks(Job(StepPhase.BEFORE, Version("1", "1.0"), Version("2", "2.0")), 1, "token")
     for _ in range(3):
@@ -45,8 +45,8 @@ async def test_a_step_never_runs_twice_at_once_however_often_it_is_stopped_and_s
         runner.perform(StopHooks())
         await asyncio.sleep(0)
     runner.perform(run)
-    while steps.begun < 2:
+    while hooks.begun < 2:
         await asyncio.sleep(0.01)
-    assert steps.most == 1
+    assert hooks.most == 1
     runner.perform(StopHooks())
     await asyncio.wait(tasks)
