@@ -337,3 +337,10 @@ def test_numbers_come_before_texts():
     members = [member(name, labels={"load": value}) for name, value in values.items()]
     shown = view(*members, rollout=rollout(order_by="load"))
     assert names(pending_members(shown)) == ["b", "a", "e", "c", "d"]
+
+
+def test_the_slot_of_a_member_that_is_too_new_to_serve_is_returned_after_its_turn():
+    ended = {"turn_progress": at(state=TurnState.ENDED), "membership": MembershipState.STANDBY}
+    shown = view(member("a", "3.0", lowest="2.0", **ended), rollout=rollout(turn()), slots=["a"])
+    request = slot_request(shown, NOW_MS, ())
+    assert (type(request), request.outcome) == (ReturnSlot, SlotOutcome.UNUSED)

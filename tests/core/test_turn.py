@@ -20,6 +20,7 @@ from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.rollout.members import version_replaced
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 from tests.core.builders import V, record
@@ -53,6 +54,24 @@ def test_a_turn_begins_with_a_save():
     (_, remember) = walker(PersistedState("t", record=GIVEN)).reconcile(0.0)
     assert isinstance(remember, Persist)
     assert remember.state.turn_progress == TurnProgress("3.10", V("2.0"), V("1.0"))
+
+
+@pytest.mark.parametrize("state", [MembershipState.SERVING, MembershipState.STANDBY])
+def test_a_node_that_has_got_a_newer_version_meanwhile_keeps_it(state):
+    made = walker(PersistedState("t", record=GIVEN), member_state=state)
+    made.membership.config = replace(made.membership.config, installed=V("3.0"))
+    (save,) = made.reconcile(0.0)
+    progress = save.state.turn_progress
+    assert progress.state is TurnState.ENDED
+    assert version_replaced(GIVEN.rollout, progress) is None  # a rollback leaves it alone, too
+
+
+def test_a_rollback_whose_turns_do_not_say_so_installs_the_older_version():
+    back = replace(GIVEN, rollout=replace(GIVEN.rollout, version=V("3.0"), rollback=True))
+    made = walker(PersistedState("t", record=back), acknowledged=back)
+    made.membership.config = replace(made.membership.config, installed=V("3.0"))
+    (_, save) = made.reconcile(0.0)
+    assert save.state.turn_progress == TurnProgress("3.10", V("2.0"), V("3.0"))
 
 
 def test_a_turn_missing_on_the_disk_does_not_begin():

@@ -172,6 +172,8 @@ class NodeUpgrade:
             partly_installed=last is not None and last.partly_installed,
             task=turn.task,
         )
+        if self._has_passed(turn) and not progress.partly_installed:
+            progress = replace(progress, before=turn.version)  # else it would look like a rollback
         has_it = self._is_installed(progress) and not progress.partly_installed  # mutant: R40 same
         if turn.abandoned or (has_it and not turn.task):
             if drained is not None:
@@ -188,6 +190,16 @@ class NodeUpgrade:
             Emit(EventName.TURN, turn.task or f"from {progress.before} to {progress.version}"),
             *self._save(progress),
         ]
+
+    def _has_passed(self, turn: Turn) -> bool:
+        """True if an upgrade is due, but a newer version was installed since the turn was given."""
+        view = self.membership.view
+        rollout = view.record.rollout if view is not None and view.record is not None else None
+        if rollout is None or turn.task or turn.restores:
+            return False
+        # Turns that release 0.1 has stored do not say that they restore.
+        rolls_back = rollout.rollback or turn.node in rollout.rolling_back_set
+        return not rolls_back and self.membership.config.installed > turn.version
 
     def _version_before(self, last: TurnProgress | None, *, task: bool) -> Version:
         """Return what to install if the upgrade is rolled back: never half of a version.

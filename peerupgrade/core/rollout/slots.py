@@ -11,9 +11,9 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
-from peerupgrade.core.model.member import Slot, slot_owner
+from peerupgrade.core.model.member import MembershipState, Slot, slot_owner
 from peerupgrade.core.model.rollout import Turn
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.budget import members_down_in_store, rollout_budget, slot_budget
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.turns import goes_down, is_over
@@ -73,7 +73,7 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
         return ReturnSlot(slot.id, slot.by, SlotOutcome.GONE)
     # A slot that the store had lost and that was taken again may not record the restart.
     seen_down = slot.was_away or slot.incarnation != member.incarnation
-    if snapshot.record is not None and is_below_acting(snapshot.record, member):
+    if member.membership is MembershipState.STANDBY:
         seen_down = False  # it counts as down even without the slot
     return ReturnSlot(
         slot.id, slot.by, SlotOutcome.UP if turn and seen_down else SlotOutcome.UNUSED
