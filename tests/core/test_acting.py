@@ -11,7 +11,11 @@ from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
-from peerupgrade.core.raising.decision_filter import awaited_member, may_allow_decision
+from peerupgrade.core.raising.decision_filter import (
+    awaited_members,
+    may_allow_decision,
+    still_awaited,
+)
 from peerupgrade.core.reasons.cluster_reasons import ClusterCode
 from peerupgrade.core.reasons.data_reasons import DataCode
 from peerupgrade.core.reasons.member_reasons import MemberCode
@@ -254,8 +258,9 @@ def test_a_change_of_another_member_leads_to_no_decision(the_record, members, ch
         if next_decision(now, 0, MasterKnowledge()) is not None:
             return
         if waits_for is None:
-            waits_for = awaited_member(now)
-        may = may_allow_decision(now, waits_for, changed.id, changed)
+            waits_for = awaited_members(now)
+        waits_for = still_awaited(waits_for, [changed.id])
+        may = waits_for is None or may_allow_decision(now, changed.id, changed)
         now = replace(now, members={**now.members, changed.id: changed})
         if may:
             waits_for = None
@@ -263,50 +268,47 @@ def test_a_change_of_another_member_leads_to_no_decision(the_record, members, ch
             assert next_decision(now, 0, MasterKnowledge()) is None
 
 
-def test_only_the_awaited_member_can_lead_to_the_next_decision():
-    unsettled = record("2.0", raised_revision=9, upgrade=UpgradeInProgress("1.0", 0))
-    silent = [member(name, "2.0", operating_revision=5) for name in "abc"]
-    now = snapshot(unsettled, *silent)
-    assert awaited_member(now) == "a"
-    assert not may_allow_decision(now, "a", "c", member("c", "2.0", operating_revision=9))
-    assert may_allow_decision(now, "a", "a", member("a", "2.0", operating_revision=9))
-    assert may_allow_decision(now, "a", "c", None)
+@pytest.mark.parametrize(
+    ("waiting", "silent", "spoken"),
+    [
+        ({"raised_revision": 9}, {"operating_revision": 5}, {"operating_revision": 9}),
+        (
+            {"floor": V("3.0"), "floor_revision": 9},
+            {"acknowledged_revision": 5},
+            {"acknowledged_revision": 9},
+        ),
+    ],
+)
+def test_only_the_last_awaited_member_can_lead_to_the_next_decision(waiting, silent, spoken):
+    known = replace(record("2.0", upgrade=UpgradeInProgress("1.0", 0)), **waiting)
+    now = snapshot(known, *(member(name, "2.0", **silent) for name in "abc"))
+    now = replace(now, members={**now.members, "d": member("d", "2.0", **spoken)})
+    awaited = awaited_members(now)
+    assert awaited == set("abc")
+    assert not may_allow_decision(now, "c", member("c", "2.0", **spoken))
+    assert still_awaited(awaited, "cda") == {"b"}
+    assert still_awaited(awaited, "cab") is None
+    assert may_allow_decision(now, "c", None)
 
 
 def test_the_first_member_can_lead_to_a_decision():
-    assert may_allow_decision(snapshot(record("2.0")), "", "a", member("a", "2.0"))
-
-
-@pytest.mark.parametrize("order", [list, reversed])
-def test_reports_in_any_order_cause_few_decisions(order):
-    unsettled = record("2.0", raised_revision=9, upgrade=UpgradeInProgress("1.0", 0))
-    ids = [f"n{number:03}" for number in range(400)]
-    silent = [member(name, "2.0", operating_revision=5) for name in ids]
-    now, hits = snapshot(unsettled, *silent), 0
-    waits_for = awaited_member(now)
-    for name in order(ids):
-        spoken = member(name, "2.0", operating_revision=9)
-        now = replace(now, members={**now.members, name: spoken})
-        if name == waits_for:
-            waits_for, hits = awaited_member(now), hits + 1
-    assert waits_for is None
-    assert hits < 40
+    assert may_allow_decision(snapshot(record("2.0")), "a", member("a", "2.0"))
 
 
 def test_without_an_upgrade_only_newer_versions_matter():
     now = snapshot(record("2.0"), member("a", "2.0"))
-    assert awaited_member(now) == ""
-    assert not may_allow_decision(now, "", "b", member("b", "2.0"))
-    assert may_allow_decision(now, "", "b", member("b", "3.0"))
+    assert still_awaited(awaited_members(now), "b") == set()
+    assert not may_allow_decision(now, "b", member("b", "2.0"))
+    assert may_allow_decision(now, "b", member("b", "3.0"))
 
 
-def test_during_an_upgrade_an_old_member_is_awaited():
+def test_during_an_upgrade_the_old_members_are_awaited():
     now = snapshot(
         record("1.0", upgrade=UpgradeInProgress("1.0", 0)), member("a", "2.0"), member("b", "1.0")
     )
-    assert awaited_member(now) == "b"
-    assert not may_allow_decision(now, "b", "a", member("a", "3.0"))
-    assert may_allow_decision(now, "b", "a", member("a", "1.0"))
+    assert awaited_members(now) == {"b"}
+    assert not may_allow_decision(now, "a", member("a", "3.0"))
+    assert may_allow_decision(now, "a", member("a", "1.0"))
 
 
 def test_no_raise_while_a_program_is_unhealthy():

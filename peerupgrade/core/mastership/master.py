@@ -63,7 +63,11 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
-from peerupgrade.core.raising.decision_filter import awaited_member, may_allow_decision
+from peerupgrade.core.raising.decision_filter import (
+    awaited_members,
+    may_allow_decision,
+    still_awaited,
+)
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request, slots_after
 from peerupgrade.core.rollout.transitions import rollout_decision
@@ -99,7 +103,7 @@ class Master:
     _pending: Request | None = None
     _calls: int = 0
     _stale: bool = False  # whether the snapshot must be read again
-    _awaited_member: str | None = None  # see `awaited_member`
+    _awaited: frozenset[str] | None = None  # see `awaited_members`
     _not_before_s: float = 0.0
     _poll_not_before_s: float = 0.0  # without a subscription
     _verification: int = 0  # id of the quarantine, and since when this node knows it
@@ -161,27 +165,21 @@ class Master:
         """Handle what has arrived on the members' channel."""
         acknowledged = [one for one in messages if isinstance(one, FloorAcknowledged)]
         self.acknowledged += tuple(acknowledged)
-        # First the changes: the store accepts no decision that was made without them.
+        self._awaited = still_awaited(self._awaited, [one.id for one in messages])
         changes = [one for one in messages if isinstance(one, MemberChanged)]
-        effects = self._receive_changes(now, changes) if changes else []
-        awaited = self._awaited_member
-        if acknowledged and (awaited is None or any(one.id == awaited for one in acknowledged)):
-            effects += self.decide(now)
-        return effects
-
-    def _receive_changes(self, now: float, changes: Sequence[MemberChanged]) -> list[Effect]:
-        """Update members in the copy."""
-        snapshot = self.snapshot
         if isinstance(self._pending, ReadSnapshot):
             self.changes += tuple(changes)
-        if snapshot is None:
+        before = self.snapshot
+        if before is None:
             return []
-        changed = with_changes(snapshot, changes)
-        if changed is None:
-            return self.read_again(now)
-        self.snapshot = changed
-        awaited = self._awaited_member
-        if any(may_allow_decision(snapshot, awaited, one.id, one.member) for one in changes):
+        if changes:
+            changed = with_changes(before, changes)
+            if changed is None:
+                return self.read_again(now)
+            self.snapshot = changed
+        if self._awaited is None or any(
+            may_allow_decision(before, one.id, one.member) for one in changes
+        ):
             return self.decide(now)
         return []
 
@@ -372,7 +370,7 @@ class Master:
 
     def decide(self, now: float) -> list[Effect]:
         """Send the next request, or wait for the next change."""
-        self._awaited_member = None
+        self._awaited = None
         if not self.epoch or self._pending is not None or self.fenced:
             return []
         if self.snapshot is None or self._stale:
@@ -437,7 +435,7 @@ class Master:
         if not self._subscribed or snapshot.missing_partitions or is_moving:
             self._stale = True
             return [self.timers.set(Timer.DECIDE, max(self._poll_not_before_s, now + POLL_S))]
-        self._awaited_member = awaited_member(snapshot)
+        self._awaited = awaited_members(snapshot)
         return self._set_wakeup(now, snapshot)
 
     def _move_records(self, now: float, snapshot: Snapshot) -> list[Effect]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from operator import attrgetter
 
 from peerupgrade.core.data.progress import (
     conversion_progress,
@@ -70,21 +71,27 @@ def raise_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     The list is also empty if there is nothing to raise to: compare `lowest_installed` with the
     acting version.
     """
-    return list(iterate_raise_blockers(snapshot, now_ms, _blocking_members(snapshot)))
+    return list(_raise_blockers(snapshot, now_ms, _blocking_members(snapshot)))
 
 
 @once_for_each
 def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
     """List the members that block a raise or its settling, by name."""
+    return groups.by_name(snapshot, blocking_names(snapshot))
+
+
+def blocking_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the members that block a raise or its settling."""
     if snapshot.record is None or snapshot.record.acting is None:
-        return []
+        return frozenset()
     record = groups.record_without_turns(snapshot)
-    return groups.members_where(snapshot, _is_blocking, record, _target(snapshot, record))
+    return groups.names_where(snapshot, _is_blocking, record, _target(snapshot, record))
 
 
 def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) -> bool:
     return (
-        _must_confirm(record, member)
+        _must_acknowledge(record, member)  # first, because a raise begins so for all members
+        or _must_confirm(record, member)
         or _has_unhealthy_program(member)
         or bool(_member_blockers(member, record, target))
     )
@@ -96,10 +103,10 @@ def _target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
 
 def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
     """True if something blocks a raise of the acting version."""
-    return any(iterate_raise_blockers(snapshot, now_ms, snapshot.members.values()))
+    return any(_raise_blockers(snapshot, now_ms, snapshot.members.values()))
 
 
-def iterate_raise_blockers(
+def _raise_blockers(
     snapshot: Snapshot, now_ms: int, candidates: Collection[Member]
 ) -> Iterator[Blocker]:
     """Yield what blocks a raise; `candidates`: all members that may, in any order."""
@@ -110,11 +117,11 @@ def iterate_raise_blockers(
     if not snapshot.verified:
         yield from verify_blockers(snapshot, now_ms)
         return
-    yield from iterate_settle_blockers(snapshot, candidates)
+    yield from _settle_blockers(snapshot, candidates)
     yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
     target = _target(snapshot, record)
-    if MembershipState.SERVING not in groups.by_membership(snapshot):
+    if MembershipState.SERVING not in map(attrgetter("membership"), snapshot.members.values()):
         yield cluster.no_serving_member(record)
     for member in candidates:
         yield from _member_blockers(member, record, target)
@@ -139,12 +146,19 @@ def _member_blockers(
     found = []
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
         found.append(members.away(member))
-    elif member.acknowledged_revision < record.floor_revision and record.is_raising:  # mutant: R19
+    elif _must_acknowledge(record, member):
         found.append(members.not_acknowledged(record, member))
-    serves = member.membership is MembershipState.SERVING
-    if serves and target is not None and member.lowest > target > record.acting:
+    if (
+        target is not None
+        and member.lowest > target > record.acting
+        and member.membership is MembershipState.SERVING
+    ):
         found.append(members.lowest_supported(member, target))
     return found
+
+
+def _must_acknowledge(record: ClusterRecord, member: Member) -> bool:
+    return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
 def program_blockers(snapshot: Snapshot) -> list[Blocker]:
@@ -157,20 +171,25 @@ def _program_blockers(candidates: Iterable[Member]) -> Iterator[Blocker]:
 
 
 def _has_unhealthy_program(member: Member) -> bool:
-    return member.membership is MembershipState.SERVING and holds_acting_version(member)
+    return holds_acting_version(member) and member.membership is MembershipState.SERVING
 
 
 def settle_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return serving members that have not confirmed the acting version (R13)."""
-    return list(iterate_settle_blockers(snapshot, _blocking_members(snapshot)))
+    return list(_settle_blockers(snapshot, _blocking_members(snapshot)))
 
 
 def has_settled(snapshot: Snapshot) -> bool:
     """True once every serving member has confirmed the acting version."""
-    return not any(iterate_settle_blockers(snapshot, snapshot.members.values()))
+    return not any(_settle_blockers(snapshot, snapshot.members.values()))
 
 
-def iterate_settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterator[Blocker]:
+def unconfirmed_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the members in `settle_blockers`."""
+    return groups.names_where(snapshot, _must_confirm, groups.record_without_turns(snapshot))
+
+
+def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterator[Blocker]:
     """Yield what `settle_blockers` returns; `candidates`: all members that may block."""
     record = snapshot.record
     if record is None or record.acting is None:
@@ -190,10 +209,10 @@ def iterate_settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) ->
 
 def _must_confirm(record: ClusterRecord, member: Member) -> bool:
     """True if the acting version cannot settle before the member has confirmed it."""
-    if member.membership is not MembershipState.SERVING:
-        return False  # it receives the acting version when it is admitted again
     if member.operating_revision >= record.raised_revision:  # mutant: R13
         return False
+    if member.membership is not MembershipState.SERVING:
+        return False  # it receives the acting version when it is admitted again
     # After lost writes, it may wait until this record's data has been converted.
     # mutant: R13w
     waits = member.operating is None and record.data is not None and member.lowest > record.data

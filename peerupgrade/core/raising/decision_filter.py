@@ -1,79 +1,63 @@
-"""Which member's change can lead to the next decision.
+"""Which changes of members can lead to the next decision.
 
 Every member reports several times during a raise. If the master looked at all members after each
-report, a raise would cost the square of their number. So while it waits, it remembers one member
-that must report first, and ignores most other changes.
+report, a raise would cost the square of their number. So while it waits, it remembers the members
+that must report first, and ignores most changes until the last of them has.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.raising.blockers import (
-    iterate_raise_blockers,
-    iterate_settle_blockers,
-)
+from peerupgrade.core.raising.blockers import blocking_names, unconfirmed_names
 from peerupgrade.core.raising.level import level_laggards
-from peerupgrade.core.reasons.codes import Trait
 
 
-def awaited_member(snapshot: Snapshot) -> str | None:
-    """Return a member that must report before `next_decision` can return anything.
+def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
+    """Return members that must all report before `next_decision` can return anything.
 
     Returns:
-        Its id. "": no particular member, because no upgrade is in progress. None: any change may
-            lead to a decision.
+        Their ids. Empty: no particular member, because no upgrade is in progress. None: any change
+            may lead to a decision.
     """
-    record, members = snapshot.record, snapshot.members.values()
+    record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:
         return None
     if record.rollout or record.downgrade or record.repartition:
         return None
-    if record.is_raising and not record.is_settled:
-        return None
-    if record.is_raising or not record.is_settled:
-        candidates = sorted(members, key=lambda member: _rank(member.id))
-        found = (
-            iterate_raise_blockers(snapshot, 0, candidates)
-            if record.is_raising
-            else iterate_settle_blockers(snapshot, candidates)
-        )
-        awaited = (one.subject for one in found if one.code.has(Trait.AWAITS_REPORT))
-        return next(awaited, None)
+    if record.is_raising:
+        return (blocking_names(snapshot) or None) if record.is_settled else None
+    if not record.is_settled:
+        return unconfirmed_names(snapshot) or None
     if record.data != record.acting:
         return None
     if record.upgrade is None:
-        return _pick_one(level_laggards(snapshot)) or ""
-    if all(member.installed <= record.acting for member in members):
+        return frozenset(level_laggards(snapshot))
+    installed = groups.by_installed(snapshot)
+    if all(version <= record.acting for version, _ in installed):
         return None
-    old = [member.id for member in members if member.installed == record.acting]
-    return _pick_one(old)
+    old = (names for version, names in installed if version == record.acting)
+    return frozenset[str]().union(*old) or None
 
 
-def _pick_one(ids: Sequence[str]) -> str | None:
-    return min(ids, key=_rank, default=None)
+def still_awaited(awaited: frozenset[str] | None, reported: Iterable[str]) -> frozenset[str] | None:
+    """Return `awaited_members` after some members have reported; None after the last one."""
+    return (awaited.difference(reported) or None) if awaited else awaited
 
 
-def _rank(name: str) -> str:
-    """Sort key by which one member is picked; many report in the order of their names."""
-    return name[::-1]
-
-
-def may_allow_decision(
-    snapshot: Snapshot, waits_for: str | None, name: str, changed: Member | None
-) -> bool:
-    """True if a decision may follow from a change of one member.
+def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) -> bool:
+    """True if a decision may follow from a change of one member, although others are awaited.
 
     Args:
         snapshot: before the change, when there was no decision.
-        waits_for: result of `awaited_member` for it, or for an earlier one with the same record.
         name: of the member.
         changed: its new state; None: it was removed.
     """
     record = snapshot.record
-    if waits_for is None or changed is None or name == waits_for or record is None:
+    if changed is None or record is None:
         return True
     if not snapshot.members:
         return True

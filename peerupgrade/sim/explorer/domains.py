@@ -122,7 +122,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Attach.quarantine_ms, Attach.scheme,
         Commit.kind, MasterHeartbeat.ttl_ms, Failed.reason, Failed.hint,
         NodeConfig.scheme, Membership.failure, Membership.contracted, Persistence.failures,
-        Master._awaited_member, Master._since_ms,
+        Master._awaited, Master._since_ms,
     ),
     # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
     # that never differ, shared data and slots (there are none), and what the fingerprint adds in

@@ -89,6 +89,8 @@ class _Flat:
             self.plain.append(len(value))
             for part in value:
                 self.add(part)
+        elif kind is frozenset:
+            self.add(tuple(sorted(value)))
         elif kind in _SHARED:
             self.extend(_flatten_once(value))
         elif isinstance(value, str):  # an enumeration
