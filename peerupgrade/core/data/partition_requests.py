@@ -13,6 +13,7 @@ see `core/raising/repartition.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
+from operator import attrgetter
 from typing import TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -74,7 +75,9 @@ class Question(Struct, frozen=True):
 
 
 _SHARED_DATA = (Write, Fetch, Scan, Convert, Audit, Resolve, MoveRecords)
-_OF_PARTITIONS = (*_SHARED_DATA, ReadSnapshot, Exclude, Commit, SetRepartition)
+_OF_PARTITIONS = (*_SHARED_DATA, ReadSnapshot, Exclude, SetRepartition)
+
+_PLACING_ORDER = attrgetter("verification", "layout", "revision")
 
 _T = TypeVar("_T")
 Dialogue: TypeAlias = Generator[Sequence[Question], Sequence[Reply], _T]
@@ -82,6 +85,8 @@ Dialogue: TypeAlias = Generator[Sequence[Question], Sequence[Reply], _T]
 
 def concerns_partitions(request: Request) -> bool:
     """True for a request that can concern more than the cluster's own store."""
+    if isinstance(request, Commit):
+        return bool(request.partitions)
     return isinstance(request, _OF_PARTITIONS)
 
 
@@ -128,7 +133,7 @@ def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> Cluste
     if known.generation != record.generation:
         return record if record.acting is not None else known
     # mutant: R39 known
-    return max(known, record, key=lambda one: (one.verification, one.layout, one.revision))
+    return max(known, record, key=_PLACING_ORDER)
 
 
 def execute_dialogue(
