@@ -10,17 +10,18 @@ import threading
 import time
 import traceback
 from collections.abc import Awaitable, Callable
-from typing import ParamSpec, TypeVar
+from typing import ParamSpec, TypeAlias, TypeVar
 
 from peerupgrade.errors import ConfigError
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
+_Where: TypeAlias = tuple[asyncio.AbstractEventLoop, int]  # an event loop and its thread
 
 log = logging.getLogger("peerupgrade")
 
 _BLOCKED_S = 1.0
-_PAUSE_S = 0.1
+_PAUSE_S = 0.5
 
 
 def check_callback(what: str, callback: object) -> None:
@@ -40,56 +41,43 @@ async def call(
     callback: Callable[_P, Awaitable[_T] | _T], *args: _P.args, **kwargs: _P.kwargs
 ) -> _T:
     """Call a callback, asynchronous or not, and return its result."""
-    _watch.begin()
+    where = asyncio.get_running_loop(), threading.get_ident()
+    _watch.begin(where)
     try:
         result = callback(*args, **kwargs)
-        return await result if inspect.isawaitable(result) else result
+        return await result if result is not None and inspect.isawaitable(result) else result
     finally:
-        _watch.end()
+        _watch.end(where)
 
 
 class _Watch:
     """Logs a warning, with the stack, if an event loop does not respond during a callback.
 
-    One thread watches the callbacks of all nodes. It sleeps while there are none in progress.
+    One thread watches the callbacks of all nodes. It polls, because waking it would delay every
+    switch.
     """
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
-        # Number of callbacks in progress, by event loop and its thread.
-        self._running: dict[tuple[asyncio.AbstractEventLoop, int], int] = {}
-        self._wanted = threading.Event()
+        self._running: dict[_Where, int] = {}  # callbacks in progress; changed by their own thread
         self._thread: threading.Thread | None = None
 
-    def begin(self) -> None:
+    def begin(self, where: _Where) -> None:
         """Watch the event loop until a callback has ended."""
-        where = asyncio.get_running_loop(), threading.get_ident()
-        with self._lock:
-            self._running[where] = self._running.get(where, 0) + 1
-            if not self._wanted.is_set():
-                self._wanted.set()
-            if self._thread is None:
-                self._thread = threading.Thread(
-                    target=self._run, name="peerupgrade-watch", daemon=True
-                )
-                self._thread.start()
+        self._running[where] = self._running.get(where, 0) + 1
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="peerupgrade-watch", daemon=True)
+            self._thread.start()
 
-    def end(self) -> None:
+    def end(self, where: _Where) -> None:
         """Note that a callback has ended."""
-        where = asyncio.get_running_loop(), threading.get_ident()
-        with self._lock:
-            self._running[where] -= 1
-            if not self._running[where]:
-                del self._running[where]
+        self._running[where] -= 1
+        if not self._running[where]:
+            del self._running[where]
 
     def _run(self) -> None:
-        while self._wanted.wait():
+        while True:
             time.sleep(_PAUSE_S)
-            with self._lock:
-                watched = list(self._running)
-                if not watched:
-                    self._wanted.clear()
-            for loop, thread in watched:
+            for loop, thread in self._running.copy():
                 _check(loop, thread)
 
 
