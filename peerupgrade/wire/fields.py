@@ -11,9 +11,11 @@ from __future__ import annotations
 import re
 import struct
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cache, lru_cache, partial
-from typing import Any, TypeVar, get_args, get_type_hints
+from itertools import compress
+from operator import is_not
+from typing import Any, TypeVar, cast, get_args, get_type_hints
 
 import msgspec
 from msgspec import Struct
@@ -72,6 +74,9 @@ _PLAIN_BROADCASTS: Mapping[str, type[RecordChange | broadcasts.FloorAcknowledged
     "record_change": RecordChange,
     "floor_acknowledged": broadcasts.FloorAcknowledged,
 }
+_FLOOR_ACKNOWLEDGED = (
+    b'{"id":%b,"incarnation":"%d","epoch":"%d","floor_revision":"%d","kind":"floor_acknowledged"}'
+)
 
 
 # --- values as maps of strings --------------------------------------------------------------------
@@ -162,9 +167,8 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
     """Convert a message that a member sends itself; scripts write the others."""
-    texts = map(str, astuple(message))
-    fields = dict(zip(message.__struct_fields__, texts, strict=True), kind="floor_acknowledged")
-    return msgspec.json.encode(fields)
+    numbers = (message.incarnation, message.epoch, message.floor_revision)
+    return _FLOOR_ACKNOWLEDGED % (msgspec.json.encode(message.id), *numbers)
 
 
 def _flat(value: object) -> dict[str, str]:
@@ -173,28 +177,32 @@ def _flat(value: object) -> dict[str, str]:
 
 
 class _RecordWriter:
-    """Converts a record once for all nodes of a process that save it.
+    """Converts only the fields in which a record differs from the last one: a raise waits for it.
 
-    It must be the same object: versions are equal to other spellings of themselves.
+    They must be the same objects: versions are equal to other spellings of themselves.
     """
 
     def __init__(self) -> None:
-        self._last: tuple[ClusterRecord | None, dict[str, str]] = (None, {})
+        self._last: tuple[ClusterRecord | None, Any] = (None, {})
 
     def __call__(self, record: ClusterRecord) -> dict[str, str]:
         known, fields = self._last
         if known is not record:
-            fields = _flat(record)
+            names: Iterable[str] = record.__struct_fields__
+            if known is not None:
+                names = compress(names, map(is_not, astuple(record), astuple(known)))
+            fields = fields | _to_fields(record, names)
             self._last = (record, fields)
-        return fields
+        return cast("dict[str, str]", fields)
 
 
-def _to_fields(value: object) -> _Fields:
+def _to_fields(value: object, names: Iterable[str] | None = None) -> _Fields:
     fields: _Fields = {}
     kind: type = type(value)
-    for name, key_name in _key_names(kind).items():
+    key_names = _key_names(kind)
+    for name in key_names if names is None else names:
         item = getattr(value, name)
-        if key_name:
+        if key_name := key_names[name]:
             fields[name] = item.text if item else ""
             fields[key_name] = item.key if item else ""
         else:
