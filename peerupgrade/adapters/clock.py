@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
@@ -10,9 +11,8 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 class BoottimeClock:
     """`ports.Clock` that also runs while the machine is suspended, so that leases expire then."""
 
-    def now_s(self) -> float:
-        """Return the seconds since boot; without such a clock, those of the monotonic clock."""
-        return time.clock_gettime(_CLOCK)
+    # Seconds since boot; without such a clock, those of the monotonic clock.
+    now_s = staticmethod(partial(time.clock_gettime, _CLOCK))
 
 
 def unix_ms() -> int:

@@ -161,13 +161,14 @@ class NodeCore:
             self._condition_changes = self.gossip.condition_changes
             effects += self.master.reachability_changed(now)
         durable = True
-        if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
+        if type(event) is StoreReplied and isinstance(event.reply, Claimed):
             durable = event.reply.durable
         effects += self._reconcile_mastership(now, durable)
         if self.node_upgrade.running is None:  # R34
             effects += self.preparation.reconcile()
         effects += self.node_upgrade.reconcile(now)
-        effects += self.judgement.reconcile(now)
+        if self.checks:
+            effects += self.judgement.reconcile(now)
         if self.converter.formats:
             record = self.membership.persisted_state.record
             due = self.membership.origin if self.converter.is_due(record) else None
@@ -214,6 +215,8 @@ class NodeCore:
         effects = self.mastership.set_eligible(now, self.membership.registered, master)
         if view is not None and view.verification:
             self.master.receive_verification(now, view.verification)
+        if not (self.mastership.epoch or self.master.epoch):
+            return effects
         if self._is_fenced:
             effects += self.mastership.resign(now, self.lock.ttl_s / 3)
         must_hand_over = self.master.hooks.needs_other_master or self.master.must_hand_over

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import SystemRandom
@@ -118,6 +118,7 @@ class Driver:
         self._member_messages: list[MemberMessage] = []  # of this iteration of the event loop
         self._last_save: asyncio.Future[None] | None = None
         self._emitted: list[Emit] = []
+        self._performers = self._make_performers()
         self._loop, self._thread = asyncio.get_running_loop(), threading.get_ident()
         self.stopped = asyncio.Event()
         self.failure: BaseException | None = None
@@ -156,10 +157,11 @@ class Driver:
         event = without_secrets(event)
         try:
             for effect in self._core.handle(self._ports.clock.now_s(), event):
-                self._perform(effect)
+                self._performers.get(type(effect), self._runner.perform)(effect)
         except Exception as error:  # noqa: BLE001 - the caller is a timer or a socket, which would ignore it
             self._fail(error)
-        emitted, self._emitted = self._emitted, []
+        emitted = tuple(self._emitted)
+        self._emitted.clear()
         self._on_input(emitted)
 
     def receive_packet(self, packet: Packet, _source: str) -> None:
@@ -175,7 +177,7 @@ class Driver:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that ends with the node; if it fails, the node fails."""
-        task = asyncio.get_running_loop().create_task(work)
+        task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._task_ended)
         return task
@@ -189,29 +191,24 @@ class Driver:
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def _perform(self, effect: Effect) -> None:
-        match effect:
-            case CallStore():
-                self.spawn(self._call_store(effect))
-            case CallLock():
-                self.spawn(self._call_lock(effect))
-            case SetTimer():
-                self._set_timer(effect)
-            case Persist(state):
-                self._persist(state)
-            case WatchMembers(on):
-                self._watch_members(on)
-            case SendPacket(to, packet):
-                assert self._ports.transport is not None, "only a node with a transport gossips"
-                self._ports.transport.send(to, packet)
-            case SendToMaster(message):
-                self._ports.store.send_to_master(message)
-            case Operate() | Emit():
-                self._emitted.append(_event(effect))
-            case Stopped():
-                self.stopped.set()
-            case _:
-                self._runner.perform(effect)
+    def _make_performers(self) -> Mapping[type[Effect], Callable[[Any], object]]:
+        """Return the function for each effect that does not run the application's code."""
+        return {
+            CallStore: lambda effect: self.spawn(self._call_store(effect)),
+            CallLock: lambda effect: self.spawn(self._call_lock(effect)),
+            SetTimer: self._set_timer,
+            Persist: self._persist,
+            WatchMembers: self._watch_members,
+            SendPacket: self._send_packet,
+            SendToMaster: lambda effect: self._ports.store.send_to_master(effect.message),
+            Operate: lambda effect: self._emitted.append(_operating_event(effect)),
+            Emit: self._emitted.append,
+            Stopped: lambda _: self.stopped.set(),
+        }
+
+    def _send_packet(self, effect: SendPacket) -> None:
+        assert self._ports.transport is not None, "only a node with a transport gossips"
+        self._ports.transport.send(effect.to, effect.packet)
 
     async def _call_store(self, call: CallStore) -> None:
         asked_s, kind = self._ports.clock.now_s(), type(call.request).__name__
@@ -251,11 +248,11 @@ class Driver:
             old.cancel()
         delay_s = max(0.0, effect.at_s - self._ports.clock.now_s())
         fired = TimerFired(effect.timer, effect.token)
-        loop = asyncio.get_running_loop()
-        self._timers[effect.timer] = loop.call_later(delay_s, self.feed, fired)
+        self._timers[effect.timer] = self._loop.call_later(delay_s, self.feed, fired)
 
-    def _persist(self, state: PersistedState) -> None:
-        self._last_save = save = asyncio.get_running_loop().create_future()
+    def _persist(self, effect: Persist) -> None:
+        state = effect.state
+        self._last_save = save = self._loop.create_future()
         self._ports.writer.submit(
             partial(self._ports.disk.save, state),
             partial(self._persisted, state, save, self._ports.clock.now_s()),
@@ -279,30 +276,32 @@ class Driver:
                 self._fail(error)
                 self._on_input([])
 
-    def _watch_members(self, on: bool) -> None:
+    def _watch_members(self, effect: WatchMembers) -> None:
         if self._members_subscription is not None:
             self._members_subscription.cancel()
             self._members_subscription = None
-        if on:
+        if effect.on:
             self._members_subscription = self._subscribe(members=True)
 
     def _subscribe(self, *, members: bool) -> asyncio.Task[None]:
         def receive(message: Broadcast) -> None:
-            self._raises.receive(self._ports.clock.now_s(), message)
-            if isinstance(message, MemberChanged) and message.member is not None:
-                self._steps.member_changed(self._ports.clock.now_s(), message.member)
-            if isinstance(message, MemberMessage):
-                self._collect(message)
+            now_s = self._ports.clock.now_s()
+            self._raises.receive(now_s, message)
+            if members and isinstance(message, MemberMessage):
+                self._collect(now_s, message)
                 return
-            self._feed_member_messages()
-            self.feed(BroadcastReceived(message, on_members_channel=members))
+            if self._member_messages:
+                self._feed_member_messages()
+            self.feed(BroadcastReceived(message, members))
 
         return self.spawn(self._ports.bus.listen(receive, members=members))
 
-    def _collect(self, message: MemberMessage) -> None:
+    def _collect(self, now_s: float, message: MemberMessage) -> None:
         """Feed messages together: in a raise, the master receives several from each member."""
+        if isinstance(message, MemberChanged) and message.member is not None:
+            self._steps.member_changed(now_s, message.member)
         if not self._member_messages:
-            asyncio.get_running_loop().call_soon(self._feed_member_messages)
+            self._loop.call_soon(self._feed_member_messages)
         self._member_messages.append(message)
 
     def _feed_member_messages(self) -> None:
@@ -311,9 +310,7 @@ class Driver:
             self.feed(MemberMessagesReceived(tuple(messages)))
 
 
-def _event(effect: Operate | Emit) -> Emit:
-    if isinstance(effect, Emit):
-        return effect
+def _operating_event(effect: Operate) -> Emit:
     if effect.version is None:
         return Emit(EventName.SUSPENDED, effect.reason)
     return Emit(EventName.OPERATES, f"at {effect.version}")

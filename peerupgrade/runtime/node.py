@@ -683,12 +683,14 @@ class Node(OldNode):
     # --- after each input -------------------------------------------------------------------------
 
     def _after_input(self, emitted: Sequence[Emit]) -> None:
-        record = self._parts.core.membership.record
-        for event in emitted:
-            self._events.publish(event.event, event.detail, record)
-        has_data = bool(self._application.collections)
-        if has_data and (record is None or not record.is_converting):
-            self._application.latency.set_baseline()
+        has_data = self._application.collections
+        if emitted or has_data:
+            assert self._started is not None
+            record = self._started.core.membership.record
+            for event in emitted:
+                self._events.publish(event.event, event.detail, record)
+            if has_data and (record is None or not record.is_converting):
+                self._application.latency.set_baseline()
         self._waiters.notify()
 
 

@@ -40,17 +40,14 @@ class RaiseLog:
 
     def receive(self, now_s: float, message: Broadcast) -> None:
         """Learn from what the store broadcasts."""
-        match message:
-            case MemberChanged(member=member) if member is not None:
-                self._watch.member_changed(now_s, member)
-            case FloorAcknowledged(id=name, floor_revision=revision):
-                self._watch.floor_acknowledged(now_s, name, revision)
-            case RecordChanged(record):
-                completed = self._watch.record_changed(now_s, record)
-                if completed is not None:
-                    self._spawn(self._keep(record.revision, completed))
-            case _:
-                pass
+        if type(message) is RecordChanged:
+            completed = self._watch.record_changed(now_s, message.record)
+            if completed is not None:
+                self._spawn(self._keep(message.record.revision, completed))
+        elif type(message) is FloorAcknowledged:
+            self._watch.floor_acknowledged(now_s, message.id, message.floor_revision)
+        elif type(message) is MemberChanged and message.member is not None:
+            self._watch.member_changed(now_s, message.member)
 
     async def _keep(self, revision: int, timeline: RaiseTimeline) -> None:
         began_ms, took_ms = timeline.at_ms, timeline.settled_ms

@@ -83,17 +83,10 @@ class RedisBus:
         loop, failures = asyncio.get_running_loop(), 0
         shortest_s, longest_s = _BACKOFF_S
 
-        def receive_one(message: Broadcast) -> None:
-            if not members:
-                self.failure = None
-            if isinstance(message, RecordChanged):
-                self._heard(message.record)
-            receive(message)
-
         while True:
             began_s = loop.time()
             try:
-                await self._listen_once(channels, receive_one)
+                await self._listen_once(channels, receive, members=members)
             except PeerUpgradeError as error:
                 lasted = loop.time() - began_s > 2 * longest_s
                 failures = 1 if lasted else failures + 1
@@ -106,7 +99,7 @@ class RedisBus:
             await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))  # noqa: S311 - not a secret
 
     async def _listen_once(
-        self, channels: Sequence[str], receive: Callable[[Broadcast], None]
+        self, channels: Sequence[str], receive: Callable[[Broadcast], None], *, members: bool
     ) -> None:
         """Receive messages until the connection is lost."""
 
@@ -114,6 +107,8 @@ class RedisBus:
             message = broadcast_from_text(text)
             if isinstance(message, RecordChange):
                 message = with_known(message, self._known())
+            if isinstance(message, RecordChanged):
+                self._heard(message.record)
             if message is not None:
                 receive(message)
 
@@ -121,6 +116,8 @@ class RedisBus:
             async with self._client.use("subscribe") as line:
                 stack.callback(line.unsubscribe, receive_text)
                 await line.subscribe(channels, receive_text)
+            if not members:
+                self.failure = None
             receive(Subscribed())
             with redis_errors(self._client.url, "stay subscribed"):
                 await self._watch(line)

@@ -23,6 +23,9 @@ from peerupgrade.adapters.redis.scripts import Script
 Arg: TypeAlias = str | bytes | int
 Receive: TypeAlias = Callable[[str], None]
 
+# The library accepts any tuple, contrary to its annotation.
+_pack = cast("Callable[[Sequence[Arg]], bytes]", pack_command)
+
 
 class Line(asyncio.Protocol):
     """One connection; `RedisLink.connect` opens it.
@@ -69,17 +72,20 @@ class Line(asyncio.Protocol):
 
         Nobody has to wait for it.
         """
-        return self.begin_all(command)[0]
+        self._send(_pack(command))
+        return self._expect_reply()
 
     def begin_all(self, *commands: Sequence[Arg]) -> list[asyncio.Future[Any]]:
         """Send commands together, which takes no longer than one; otherwise as `begin`."""
-        self._send(*commands)
-        replies = [self._loop.create_future() for _ in commands]
-        deadline_s = self._loop.time() + self._timeout_s
-        self._pending.extend((deadline_s, reply) for reply in replies)
+        self._send(b"".join(map(_pack, commands)))
+        return [self._expect_reply() for _ in commands]
+
+    def _expect_reply(self) -> asyncio.Future[Any]:
+        reply = self._loop.create_future()
+        self._pending.append((self._loop.time() + self._timeout_s, reply))
         if self._timer is None:
             self._timer = self._loop.call_later(self._timeout_s, self._check_deadline)
-        return replies
+        return reply
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
         """Run a script once; errors as for `ask`."""
@@ -97,11 +103,10 @@ class Line(asyncio.Protocol):
             raise
         return cast("list[Any]", reply)
 
-    def _send(self, *commands: Sequence[Arg]) -> None:
+    def _send(self, packed: bytes) -> None:
         if self.lost.done():
             raise self.lost.result()
-        # The library accepts any tuple, contrary to its annotation.
-        self._transport.write(b"".join(map(pack_command, commands)))  # type: ignore[arg-type]
+        self._transport.write(packed)
 
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
         """Call `receive` with each message of some channels; errors as for `ask`."""

@@ -190,7 +190,8 @@ class ClusterRecord(Struct, frozen=True):
     @property
     def is_raising(self) -> bool:
         """True while the admission floor is above the acting version."""
-        return self.acting is not None and self.floor is not None and self.floor > self.acting
+        floor, acting = self.floor, self.acting
+        return acting is not None and floor is not None and floor.key > acting.key
 
     @property
     def rollout_holds_raise(self) -> bool:

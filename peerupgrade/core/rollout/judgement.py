@@ -43,7 +43,7 @@ class Judgement:
 
     def reconcile(self, now: float) -> list[Effect]:
         """Begin when this node has been upgraded, and end with the rollout."""
-        turn = self._turn_to_judge() if self.checks else ""
+        turn = self._turn_to_judge()
         if turn == self._turn:
             return []
         self._turn, self._samples = turn, {}

@@ -29,9 +29,13 @@ class NodePreparation:
     def reconcile(self) -> list[Effect]:
         """Start the preparation that is due, or stop one that no longer is."""
         membership, view = self.membership, self.membership.view
-        if view is None or not view.verified or view.record is None or not membership.registered:
+        if view is None or view.record is None:
             return []
         rollout = view.record.rollout
+        if rollout is None and self.running is None:
+            return []
+        if not view.verified or not membership.registered:
+            return []
         turn = rollout.preparation_of(membership.config.id) if rollout is not None else None
         if self.running is not None:
             return [] if _is_for(self.running.progress, turn) else self._stop()

@@ -70,11 +70,13 @@ class NodeUpgrade:
     def reconcile(self, now: float) -> list[Effect]:
         """Take the next step, if there is one."""
         self._read_turn()
-        membership = self.membership
+        membership, turn = self.membership, self._turn
+        progress = membership.disk.saved.turn_progress
+        if progress is None and turn is None:
+            return []
         # mutant: turn disk
         if not self._is_turn_known or membership.saving or not membership.registered:
             return []
-        progress, turn = membership.persisted_state.turn_progress, self._turn
         if progress is None or progress.is_over:
             return self._begin_turn(now, turn, progress)
         if self._must_restore(progress):
