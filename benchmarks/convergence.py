@@ -110,6 +110,7 @@ async def _with(run: Run, place: StorePlace, nodes: int, *, with_etcd: bool) -> 
         client = await enter(Redis.from_url(place.url))
         # With a thousand nodes in a process, a short lease would expire.
         lease = {} if whole else {"lock_ttl_s": _LONG_TTL_S}
+        await crowd.ask("without_faults")
         await form(crowd, whole=whole, **lease)
         await start_bare(crowd)
         await limits.subscribe(place.url, crowd.workers, nodes)

@@ -195,6 +195,11 @@ class Worker(NodeWorker):
 
     # --- faults -----------------------------------------------------------------------------------
 
+    async def without_faults(self) -> int:
+        """Spare the nodes that are made later the time that their faults take."""
+        self.connect = noted
+        return 0
+
     async def ignore_record(self, version: str) -> int:
         """Ignore records of a version that arrive by pub/sub; "": ignore none."""
         for name in self.nodes:

@@ -132,11 +132,11 @@ class NotedBus(BusFilter):
 
     def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
         """See `BusFilter`."""
-        match message:
-            case RecordChanged(record):
-                self._notes.mark(record.acting, "settled" if record.is_settled else "received")
-            case MemberChanged(id=name, member=member) if member is not None:
-                self._notes.mark(member.installed, f"saw {name}")
+        if type(message) is RecordChanged:
+            record = message.record
+            self._notes.mark(record.acting, "settled" if record.is_settled else "received")
+        elif type(message) is MemberChanged and message.member is not None:
+            self._notes.mark(message.member.installed, f"saw {message.id}")
         receive(message)
 
 
