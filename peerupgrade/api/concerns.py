@@ -10,7 +10,7 @@ from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.notifications import without_name
 from peerupgrade.core.model.names import join_names
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
+from peerupgrade.core.reasons import rollout_reasons
 
 # Commands that the live page can run, by the words of a remedy that names them.
 _ACTIONS = {
@@ -34,7 +34,7 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Return the concerns without a rollout itself, which the headline already tells."""
-    return find_concerns(one for one in blockers if one.code != RolloutCode.ROLLOUT)
+    return find_concerns(one for one in blockers if one.code != rollout_reasons.under_way.code)
 
 
 def _rank(one: Concern) -> tuple[bool, bool]:

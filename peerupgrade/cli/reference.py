@@ -220,7 +220,10 @@ def _metrics() -> str:
 
 
 def _blockers() -> str:
-    rows = ((f"`{code}`", code.meaning, code.remedy) for code in every_code())
+    rows = (
+        (f"`{code}`", (getdoc(reason.describe) or "").partition("\n")[0], reason.remedy)
+        for code, reason in every_code().items()
+    )
     return _rows(("code", "meaning", "what to do"), rows)
 
 

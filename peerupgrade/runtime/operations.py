@@ -41,7 +41,7 @@ from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons import cluster_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
@@ -198,7 +198,7 @@ class Operations:
             unreachable = gossip.unreachable if gossip is not None else ()
             found = find_blockers(snapshot, now_ms, unreachable)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
-                found = [one for one in found if one.code is not ClusterCode.FORMING]
+                found = [one for one in found if one.code is not cluster_reasons.forming.code]
             if gossip is not None:
                 found = with_unreachable_members(found, snapshot, gossip, now_ms)
             blockers = merge_blockers(

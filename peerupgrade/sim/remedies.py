@@ -11,10 +11,8 @@ from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.reasons import data_reasons, member_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.data_reasons import DataCode
-from peerupgrade.core.reasons.member_reasons import MemberCode
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, ResumeRollout, RetryNode
 from peerupgrade.core.rollout.turns import installs_version
 from peerupgrade.sim.machines.application import COLLECTION
@@ -23,11 +21,11 @@ from peerupgrade.sim.world import World
 
 _OTHERS_MS = 15_000
 _GONE = (
-    MemberCode.NOT_ATTACHED,
-    MemberCode.UNRESPONSIVE,
-    MemberCode.NOT_CONFIRMED,
-    MemberCode.AWAY,
-    MemberCode.OLDER_VERSION,
+    member_reasons.not_attached.code,
+    member_reasons.unresponsive.code,
+    member_reasons.not_confirmed.code,
+    member_reasons.away.code,
+    member_reasons.older_version.code,
 )
 
 
@@ -74,23 +72,23 @@ def _remove(world: World, blocker: Blocker, refused: Collection[str]) -> None:
     match blocker.code:
         case code if code in _GONE:
             _exclude_old_self(world, blocker.subject)
-        case MemberCode.TOO_NEW:
+        case member_reasons.too_new.code:
             _exclude_old_self(world, blocker.subject)
             if blocker.subject not in refused:
                 _install_older(world, blocker.subject)
-        case DataCode.TOO_OLD:
+        case data_reasons.too_old.code:
             _install_older(world, blocker.subject)
-        case DataCode.TOO_NEW:
+        case data_reasons.too_new.code:
             _install_newer(world, blocker.subject)
-        case MemberCode.PROGRAM_UNHEALTHY if _is_spoiled(world, blocker.subject):
+        case member_reasons.program_unhealthy.code if _is_spoiled(world, blocker.subject):
             _restart(world, blocker.subject)
-        case RolloutCode.DRAINED if blocker.subject in refused:
+        case rollout_reasons.drained.code if blocker.subject in refused:
             pass  # what the node says is followed below; a restart would lose it
-        case RolloutCode.STEP_MANUAL if blocker.subject in refused and not _is_upgrading(
+        case rollout_reasons.step_manual.code if blocker.subject in refused and not _is_upgrading(
             world, world.machines[blocker.subject]
         ):
             _exclude_old_self(world, blocker.subject)  # its agent has ended, and has said why
-        case DataCode.PARKED:
+        case data_reasons.parked.code:
             world.execute(requests.Resolve(COLLECTION, "", "retry", "operator"), "operator")
         case _:
             _help_rollout(world, blocker)
@@ -137,17 +135,17 @@ def _help_rollout(world: World, blocker: Blocker) -> None:
     if blocker.subject:
         _exclude_old_self(world, blocker.subject)
     match blocker.code:
-        case RolloutCode.STEP_FAILED | RolloutCode.STEP_UNKNOWN:
+        case rollout_reasons.step_failed.code | rollout_reasons.step_unknown.code:
             if _is_spoiled(world, blocker.subject):
                 world.machines[blocker.subject].spoiled = None  # fix what the step reports
             world.command(RetryNode(blocker.subject, "operator"))
-        case RolloutCode.DRAINED if world.store.verified_record is not None:
+        case rollout_reasons.drained.code if world.store.verified_record is not None:
             _restart(world, blocker.subject)  # before, it would interrupt the verification
-        case RolloutCode.ROLLOUT_PAUSED:
+        case rollout_reasons.paused.code:
             world.command(ResumeRollout("operator"))
-        case RolloutCode.WINDOW_CLOSED:
+        case rollout_reasons.window_closed.code:
             world.command(ChangeRollout({"windows": (ALWAYS,)}, "operator"))
-        case RolloutCode.STEP_MANUAL:
+        case rollout_reasons.step_manual.code:
             _install_by_hand(world, blocker.subject)
         case _:
             pass

@@ -19,10 +19,6 @@ from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.reasons import every_code
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
-from peerupgrade.core.reasons.data_reasons import DataCode
-from peerupgrade.core.reasons.member_reasons import MemberCode
-from peerupgrade.core.reasons.node_reasons import NodeCode
 from tests.acceptance.walk import WALKED, walks
 from tests.core.builders import member, record, snapshot
 from tests.data.conftest import register_1, register_2
@@ -35,66 +31,66 @@ pytestmark = pytest.mark.asyncio
 # --- versions and members -------------------------------------------------------------------------
 
 
-@walks(MemberCode.OLDER_VERSION)
+@walks("older_version")
 async def test_older_version(walk):
     await walk.form("a", "b")
     walk.nodes["a"].installed_changed("2.0")
-    await walk.blocked(MemberCode.OLDER_VERSION, "b", "install 2.0 on b")
+    await walk.blocked("older_version", "b", "install 2.0 on b")
     walk.nodes["b"].installed_changed("2.0")
-    await walk.freed(MemberCode.OLDER_VERSION, "b")
+    await walk.freed("older_version", "b")
 
 
-@walks(MemberCode.AWAY)
+@walks("away")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_away(walk, gone):
     await walk.form("a", "b")
     walk.nodes["a"].installed_changed("2.0")
     await walk.stop("b")
-    await walk.blocked(MemberCode.AWAY, "b", "start b again", "exclude it if it is gone")
+    await walk.blocked("away", "b", "start b again", "exclude it if it is gone")
     if gone:
         await walk.exclude("b")
     else:
         await walk.start("b", "2.0")
-    await walk.freed(MemberCode.AWAY, "b")
+    await walk.freed("away", "b")
     await walk.data_is("2.0")
 
 
-@walks(MemberCode.TOO_NEW)
+@walks("too_new")
 async def test_too_new(walk):
     await walk.form("a", "b")
     await walk.again("b", "2.0", lowest_supported="2.0")
-    await walk.blocked(MemberCode.TOO_NEW, "b", "install a version on b that still supports 1.0")
+    await walk.blocked("too_new", "b", "install a version on b that still supports 1.0")
     await walk.again("b", "2.0", lowest_supported="1.0")
-    await walk.freed(MemberCode.TOO_NEW, "b")
+    await walk.freed("too_new", "b")
 
 
-@walks(MemberCode.LOWEST_SUPPORTED)
+@walks("lowest_supported")
 async def test_lowest_supported():
     """Admission prevents this situation, so the test checks the guard behind it."""
     strict = member("a", "3.0", lowest="3.0")
     view = snapshot(record(acting="1.0"), strict, member("b", "2.0"))
-    (blocker,) = [one for one in raise_blockers(view, 0) if one.code is MemberCode.LOWEST_SUPPORTED]
+    (blocker,) = [one for one in raise_blockers(view, 0) if one.code == "lowest_supported"]
     assert "install 3.0 or newer on every node" in blocker.remedy
     newer = replace(view.members["b"], installed=strict.installed)
     view = replace(view, members={"a": strict, "b": newer})
-    assert MemberCode.LOWEST_SUPPORTED not in {one.code for one in raise_blockers(view, 0)}
+    assert "lowest_supported" not in {one.code for one in raise_blockers(view, 0)}
 
 
-@walks(MemberCode.UNRESPONSIVE)
+@walks("unresponsive")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_unresponsive(walk, gone):
     await walk.form("a", "b")
     await walk.again("b", "2.0")
-    await walk.blocked(MemberCode.OLDER_VERSION, "a")
-    await walk.freed(MemberCode.NOT_CONFIRMED, "b")
+    await walk.blocked("older_version", "a")
+    await walk.freed("not_confirmed", "b")
     await walk.crash("b")
     walk.nodes["a"].installed_changed("2.0")
-    await walk.blocked(MemberCode.UNRESPONSIVE, "b", "start b again", "exclude it if it is gone")
+    await walk.blocked("unresponsive", "b", "start b again", "exclude it if it is gone")
     if gone:
         await walk.exclude("b")
     else:
         await walk.start("b", "2.0")
-    await walk.freed(MemberCode.UNRESPONSIVE, "b")
+    await walk.freed("unresponsive", "b")
     await walk.data_is("2.0")
 
 
@@ -113,90 +109,90 @@ class Switching:
                 await self.fixed.wait()
 
 
-@walks(MemberCode.NOT_CONFIRMED)
+@walks("not_confirmed")
 async def test_not_confirmed(walk):
     await walk.form("a")
     await walk.start("b", "1.0", Switching().register)
     await walk.nodes["b"].wait_operating()
     for name in "ab":
         walk.nodes[name].installed_changed("2.0")
-    await walk.blocked(MemberCode.NOT_CONFIRMED, "b", "start it again")
+    await walk.blocked("not_confirmed", "b", "start it again")
     await walk.crash("b")
     await walk.start("b", "2.0")
-    await walk.freed(MemberCode.NOT_CONFIRMED, "b")
+    await walk.freed("not_confirmed", "b")
 
 
-@walks(MemberCode.CALLBACK_FAILED)
+@walks("callback_failed")
 async def test_callback_failed(walk):
     program = Switching(RuntimeError("no room"))
     await walk.form("a", register=program.register)
     walk.nodes["a"].installed_changed("2.0")
     fix = ("fix what its callback reports", "tries again by itself")
-    blocker = await walk.blocked(MemberCode.CALLBACK_FAILED, "a", *fix)
+    blocker = await walk.blocked("callback_failed", "a", *fix)
     assert "no room" in blocker.evidence
     program.fixed.set()
-    await walk.freed(MemberCode.CALLBACK_FAILED, "a")
+    await walk.freed("callback_failed", "a")
 
 
-@walks(MemberCode.STILL_RUNNING)
+@walks("still_running")
 async def test_still_running(walk):
     await walk.form("a")
     async with walk.nodes["a"].guard("GET /events"):
         walk.nodes["a"].installed_changed("2.0")
-        blocker = await walk.blocked(MemberCode.STILL_RUNNING, "a", "`unguarded`")
+        blocker = await walk.blocked("still_running", "a", "`unguarded`")
         assert blocker.evidence.startswith("GET /events, open for")
-    await walk.freed(MemberCode.STILL_RUNNING, "a")
+    await walk.freed("still_running", "a")
 
 
-@walks(MemberCode.CONTRACTED_EARLY)
+@walks("contracted_early")
 async def test_contracted_early(walk):
     await walk.form("a")
     feed = walk.nodes["a"].operations.driver.feed
     feed(ContractedEarly("drop_balance"))
-    blocker = await walk.blocked(MemberCode.CONTRACTED_EARLY, "a", "alembic downgrade")
+    blocker = await walk.blocked("contracted_early", "a", "alembic downgrade")
     assert "drop_balance was applied before its time" in blocker.evidence
     feed(ContractedEarly(""))
-    await walk.freed(MemberCode.CONTRACTED_EARLY, "a")
+    await walk.freed("contracted_early", "a")
 
 
-@walks(ClusterCode.HOLD)
+@walks("hold")
 async def test_hold(walk):
     await walk.form("a")
     await walk.command("hold", "--reason", "Friday")
     walk.nodes["a"].installed_changed("2.0")
-    await walk.obey(ClusterCode.HOLD, command="release")
+    await walk.obey("hold", command="release")
     await walk.data_is("2.0")
 
 
-@walks(ClusterCode.FROZEN)
+@walks("frozen")
 async def test_frozen(walk):
     await walk.form("a")
     today = datetime.now(UTC)
     period = f"{today:%Y-%m-%d}..{today + timedelta(days=1):%Y-%m-%d}"
     await walk.command("freeze", "add", period, "--reason", "holidays")
     walk.nodes["a"].installed_changed("2.0")
-    await walk.obey(ClusterCode.FROZEN, command=f"freeze remove '{period} UTC'")
+    await walk.obey("frozen", command=f"freeze remove '{period} UTC'")
     await walk.data_is("2.0")
 
 
-@walks(ClusterCode.NO_SERVING_MEMBER)
+@walks("no_serving_member")
 async def test_no_serving_member(walk):
     await walk.form("a")
     await walk.again("a", "2.0", lowest_supported="2.0")
     await walk.blocked(
-        ClusterCode.NO_SERVING_MEMBER, "", "start a node with a version that still supports 1.0"
+        "no_serving_member", "", "start a node with a version that still supports 1.0"
     )
     await walk.start("b", "2.0", lowest_supported="1.0")
-    await walk.freed(ClusterCode.NO_SERVING_MEMBER)
+    await walk.freed("no_serving_member")
     await walk.data_is("2.0")
 
 
-@walks(ClusterCode.FORMING)
+@walks("forming")
 async def test_forming(walk):
     await walk.start("a", bootstrap_expect=2)
-    await walk.blocked(ClusterCode.FORMING, "", "start 1 more")
+    await walk.blocked("forming", "", "start 1 more")
     await walk.start("b", bootstrap_expect=2)
-    await walk.freed(ClusterCode.FORMING)
+    await walk.freed("forming")
 
 
 # --- shared data and steps ------------------------------------------------------------------------
@@ -213,10 +209,10 @@ async def with_notes(walk, register, *, paused=False):
     await walk.again("a", "2.0", register)
 
 
-@walks(DataCode.CONVERTING)
+@walks("converting")
 async def test_converting(walk):
     await with_notes(walk, register_2, paused=True)
-    await walk.obey(DataCode.CONVERTING, "notes", command="data resume")
+    await walk.obey("converting", "notes", command="data resume")
     await walk.data_is("2.0")
 
 
@@ -227,32 +223,30 @@ def register_broken(node):
     register_2(node, upgrade=upgrade)
 
 
-@walks(DataCode.PARKED)
+@walks("parked")
 @pytest.mark.parametrize("verdict", ["skip", "delete", "retry"])
 async def test_parked(walk, verdict):
     await with_notes(walk, register_broken)
-    await walk.blocked(DataCode.PARKED, "notes/one")
-    await walk.blocked(DataCode.PARKED, "notes/two", "data retry|skip|delete notes two")
+    await walk.blocked("parked", "notes/one")
+    await walk.blocked("parked", "notes/two", "data retry|skip|delete notes two")
     if verdict == "retry":  # it helps once the codec is fixed
         await walk.again("a", "2.0", register_2)
     for key in ("one", "two"):
         await walk.command("data", verdict, "notes", key)
-    await walk.freed(DataCode.PARKED, "notes/two")
+    await walk.freed("parked", "notes/two")
     await walk.data_is("2.0")
 
 
-@walks(DataCode.NO_CODEC)
+@walks("no_codec")
 async def test_no_codec(walk):
     await with_notes(walk, None)
-    await walk.blocked(
-        DataCode.NO_CODEC, "notes", "start a program that registers the collection 'notes'"
-    )
+    await walk.blocked("no_codec", "notes", "start a program that registers the collection 'notes'")
     await walk.start("b", "2.0", register_2)
-    await walk.freed(DataCode.NO_CODEC, "notes")
+    await walk.freed("no_codec", "notes")
     await walk.data_is("2.0")
 
 
-@walks(DataCode.PARTITION)
+@walks("partition")
 async def test_partition(walk):
     await walk.form("a", register=register_1, partitions=2)
     record = Keys(partition_names(walk.name, Layout(partitions=2))[1]).record
@@ -260,13 +254,13 @@ async def test_partition(walk):
         await client.delete(record)
         await client.set(record, "of another program")
         await walk.again("a", "2.0", register_2)
-        await walk.blocked(DataCode.PARTITION, "1", "start the server")
+        await walk.blocked("partition", "1", "start the server")
         await client.delete(record)
-    await walk.freed(DataCode.PARTITION, "1")
+    await walk.freed("partition", "1")
     await walk.data_is("2.0")
 
 
-@walks(DataCode.MOVING)
+@walks("moving")
 async def test_moving(walk):
     await walk.form("a", register=register_1)
     node = walk.nodes["a"]
@@ -276,9 +270,9 @@ async def test_moving(walk):
     async with operator_client(walk.server.url) as client:
         await client.set(records, "of another program")
         await node.operations.run_command(ChangePartitions(2, "ann"))
-        await walk.blocked(DataCode.MOVING, "", "wait: the master moves them")
+        await walk.blocked("moving", "", "wait: the master moves them")
         await client.delete(records)
-    await walk.freed(DataCode.MOVING, "")
+    await walk.freed("moving", "")
 
 
 async def lose_all_but_partitions(walk):
@@ -290,22 +284,22 @@ async def lose_all_but_partitions(walk):
         await client.delete(*await client.keys(f"pu:{{{walk.name}}}:*"))
 
 
-@walks(DataCode.TOO_NEW)
+@walks("data_too_new")
 async def test_data_too_new(walk):
     await walk.form("a", installed="2.0", register=register_2, partitions=2)
     await lose_all_but_partitions(walk)
     await walk.start("a", "1.0", register_1, partitions=2)
-    await walk.blocked(DataCode.TOO_NEW, "a", "install 2.0 or newer there")
+    await walk.blocked("data_too_new", "a", "install 2.0 or newer there")
     await walk.again("a", "2.0", register_2, partitions=2)
     await walk.data_is("2.0")
 
 
-@walks(DataCode.TOO_OLD)
+@walks("too_old")
 async def test_too_old(walk):
     await walk.form("a", register=register_1, partitions=2)
     await lose_all_but_partitions(walk)
     await walk.start("a", "2.0", register_2, partitions=2, lowest_supported="2.0")
-    await walk.blocked(DataCode.TOO_OLD, "a", "install a release that supports 1.0")
+    await walk.blocked("too_old", "a", "install a release that supports 1.0")
     await walk.again("a", "2.0", register_2, partitions=2, lowest_supported="1.0")
     await walk.data_is("2.0")
 
@@ -324,10 +318,8 @@ class Stepping:
             await self.fixed.wait()
 
 
-@walks(DataCode.BEFORE_STEP, DataCode.MIGRATION)
-@pytest.mark.parametrize(
-    ("kind", "code"), [("before", DataCode.BEFORE_STEP), ("migration", DataCode.MIGRATION)]
-)
+@walks("before_step", "migration")
+@pytest.mark.parametrize(("kind", "code"), [("before", "before_step"), ("migration", "migration")])
 @pytest.mark.parametrize("error", [None, RuntimeError("no room")])
 async def test_steps_of_the_application(walk, kind, code, error):
     program = Stepping(kind, error)
@@ -346,34 +338,34 @@ async def test_steps_of_the_application(walk, kind, code, error):
     await walk.data_is("2.0")
 
 
-@walks(DataCode.BEFORE_STEP)
+@walks("before_step")
 async def test_no_member_has_the_steps(walk):
     program = Stepping("before")
     await walk.form("a", register=program.register)
     walk.nodes["a"].installed_changed("2.0")
-    await walk.blocked(DataCode.BEFORE_STEP, "2.0 fill")
+    await walk.blocked("before_step", "2.0 fill")
     await walk.start("b", "2.0")
     await walk.crash("a")
     await walk.start("a", "2.0")
-    await walk.blocked(DataCode.BEFORE_STEP, "2.0 fill", "start a program that registers")
+    await walk.blocked("before_step", "2.0 fill", "start a program that registers")
     program.fixed.set()
     await walk.start("c", "2.0", program.register)
-    await walk.freed(DataCode.BEFORE_STEP, "2.0 fill")
+    await walk.freed("before_step", "2.0 fill")
 
 
 # --- the store, the lock servers and the node itself ----------------------------------------------
 
 
-@walks(ClusterCode.STORE_UNVERIFIED)
+@walks("store_unverified")
 async def test_store_unverified(walk, store):
     await walk.form("a", quarantine_s=1.0)
     await store.stop()
     await store.start()
-    await walk.blocked(ClusterCode.STORE_UNVERIFIED, "", "wait")
-    await walk.freed(ClusterCode.STORE_UNVERIFIED)
+    await walk.blocked("store_unverified", "", "wait")
+    await walk.freed("store_unverified")
 
 
-@walks(MemberCode.NOT_ATTACHED)
+@walks("not_attached")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_not_attached(walk, store, gone):
     await walk.form("a", "b", quarantine_s=1.0)
@@ -381,36 +373,36 @@ async def test_not_attached(walk, store, gone):
     await store.stop()
     await store.start()
     if gone:
-        await walk.blocked(ClusterCode.STORE_UNVERIFIED, "")
-        await walk.freed(ClusterCode.STORE_UNVERIFIED)
-    await walk.blocked(MemberCode.NOT_ATTACHED, "b", "start b again", "exclude it if it is gone")
+        await walk.blocked("store_unverified", "")
+        await walk.freed("store_unverified")
+    await walk.blocked("not_attached", "b", "start b again", "exclude it if it is gone")
     if gone:
         await walk.exclude("b")
     else:
         await walk.start("b", quarantine_s=0.5)
-    await walk.freed(MemberCode.NOT_ATTACHED, "b")
+    await walk.freed("not_attached", "b")
 
 
-@walks(NodeCode.STORE_UNREACHABLE)
+@walks("store_unreachable")
 async def test_store_unreachable(walk, store):
     await walk.form("a")
     await store.stop()
-    await walk.blocked(NodeCode.STORE_UNREACHABLE, "a", "start the store")
+    await walk.blocked("store_unreachable", "a", "start the store")
     await store.start()
-    await walk.freed(NodeCode.STORE_UNREACHABLE, "a")
+    await walk.freed("store_unreachable", "a")
 
 
-@walks(NodeCode.STORE_REFUSES)
+@walks("store_refuses")
 async def test_store_refuses(walk, store):
     await walk.form("a", "b")
     async with Redis.from_url(store.url) as raw:
         await raw.config_set("maxmemory", 1)
-        await walk.blocked(NodeCode.STORE_REFUSES, "a", "increase its maxmemory")
+        await walk.blocked("store_refuses", "a", "increase its maxmemory")
         await raw.config_set("maxmemory", 0)
-        await walk.freed(NodeCode.STORE_REFUSES, "a")
+        await walk.freed("store_refuses", "a")
 
 
-@walks(NodeCode.NO_MASTER)
+@walks("no_master")
 async def test_no_master_because_lock_servers_are_full(walk, tmp_path):
     full = ["maxmemory 1"]
     async with (
@@ -418,54 +410,54 @@ async def test_no_master_because_lock_servers_are_full(walk, tmp_path):
         EmbeddedServer(tmp_path / "l2", extra_config=full) as two,
     ):
         await walk.start("a", lock_servers=(one.url, two.url))
-        await walk.blocked(NodeCode.NO_MASTER, "a", "increase its maxmemory")
+        await walk.blocked("no_master", "a", "increase its maxmemory")
 
 
-@walks(NodeCode.NO_MASTER)
+@walks("no_master")
 async def test_no_master(walk, tmp_path):
     async with EmbeddedServer(tmp_path / "l1") as one, EmbeddedServer(tmp_path / "l2") as two:
         await walk.form("a", lock_servers=(one.url, two.url))
         await one.stop()
         await two.stop()
-        await walk.blocked(NodeCode.NO_MASTER, "a", "start the lock servers that are down")
+        await walk.blocked("no_master", "a", "start the lock servers that are down")
         await one.start()
-        await walk.freed(NodeCode.NO_MASTER, "a")
+        await walk.freed("no_master", "a")
 
 
-@walks(MemberCode.SUSPENDED)
+@walks("suspended")
 async def test_suspended_because_the_lease_ended(walk, store):
     await walk.form("a", lease_s=1.0)
     await store.stop()
-    await walk.blocked(MemberCode.SUSPENDED, "a", "start the store")
+    await walk.blocked("suspended", "a", "start the store")
     await store.start()
-    await walk.freed(MemberCode.SUSPENDED, "a")
+    await walk.freed("suspended", "a")
 
 
-@walks(MemberCode.SUSPENDED)
+@walks("suspended")
 async def test_suspended_because_it_is_too_new(walk):
     await walk.form("a", "b")
     await walk.again("a", "2.0", lowest_supported="2.0")
-    await walk.blocked(MemberCode.SUSPENDED, "a", "still supports 1.0", asked="a")
+    await walk.blocked("suspended", "a", "still supports 1.0", asked="a")
     await walk.again("a", "2.0", lowest_supported="1.0")
-    await walk.freed(MemberCode.SUSPENDED, "a", asked="a")
+    await walk.freed("suspended", "a", asked="a")
 
 
-@walks(MemberCode.SUSPENDED)
+@walks("suspended")
 async def test_suspended_because_it_was_excluded(walk):
     await walk.form("a", "b")
     await walk.exclude("b")
-    await walk.blocked(MemberCode.SUSPENDED, "b", "start b again", asked="b")
+    await walk.blocked("suspended", "b", "start b again", asked="b")
     await walk.again("b", "1.0")
-    await walk.freed(MemberCode.SUSPENDED, "b", asked="b")
+    await walk.freed("suspended", "b", asked="b")
 
 
-@walks(MemberCode.SUSPENDED)
+@walks("suspended")
 async def test_suspended_because_its_software_was_put_back(walk):
     await walk.form("a", installed="2.0")
     walk.nodes["a"].installed_changed("1.0")
-    await walk.blocked(MemberCode.SUSPENDED, "a", "install", asked="a")
+    await walk.blocked("suspended", "a", "install", asked="a")
     walk.nodes["a"].installed_changed("2.0")
-    await walk.freed(MemberCode.SUSPENDED, "a", asked="a")
+    await walk.freed("suspended", "a", asked="a")
 
 
 async def test_every_code_has_a_test():

@@ -7,8 +7,6 @@ import pytest
 
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.model.member import HealthState
-from peerupgrade.core.reasons.member_reasons import MemberCode
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.errors import ExitCode
 from tests.acceptance.walk import walks
 
@@ -63,117 +61,111 @@ async def rolls(walk, *words, b=None, names=("a", "b"), **settings):
     return others
 
 
-@walks(RolloutCode.ROLLOUT, RolloutCode.STEP_RUNS)
+@walks("rollout", "step_runs")
 async def test_a_running_rollout(walk):
     program = Turns("drain")
     await rolls(walk, b=program)
-    await walk.blocked(RolloutCode.STEP_RUNS, "b", "wait", "start it again")
-    await walk.blocked(RolloutCode.ROLLOUT, "", "peerupgrade upgrade abort")
+    await walk.blocked("step_runs", "b", "wait", "start it again")
+    await walk.blocked("rollout", "", "peerupgrade upgrade abort")
     program.fixed.set()
-    await walk.freed(RolloutCode.STEP_RUNS, "b")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("step_runs", "b")
+    await walk.freed("rollout")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.STEP_RUNS)
+@walks("step_runs")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_a_lease_that_ends_during_a_turn(walk, gone):
     program = Turns("install")
     await rolls(walk, b=program, lease_s=3.0)
-    await walk.blocked(RolloutCode.STEP_RUNS, "b", "wait", "start it again")
+    await walk.blocked("step_runs", "b", "wait", "start it again")
     await program.reached.wait()  # before it is drained, it would be excluded
     await walk.crash("b")
     program.fixed.set()
-    told = await walk.blocked(
-        RolloutCode.STEP_RUNS, "b", "start b again", "exclude b --confirm-stopped"
-    )
+    told = await walk.blocked("step_runs", "b", "start b again", "exclude b --confirm-stopped")
     assert "its lease ended" in told.evidence
     if gone:
-        await walk.obey(
-            RolloutCode.STEP_RUNS, "b", command="exclude b --confirm-stopped --reason gone"
-        )
+        await walk.obey("step_runs", "b", command="exclude b --confirm-stopped --reason gone")
     else:
         await walk.start("b", "1.0", program.register, gossip="", lease_s=3.0)
-        await walk.freed(RolloutCode.STEP_RUNS, "b")
-    await walk.freed(RolloutCode.ROLLOUT)
+        await walk.freed("step_runs", "b")
+    await walk.freed("rollout")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.ROLLOUT)
+@walks("rollout")
 async def test_an_aborted_rollout(walk):
     await rolls(walk, b=Turns("install", OSError("no disk")))
-    await walk.blocked(RolloutCode.STEP_FAILED, "b")
-    await walk.obey(RolloutCode.ROLLOUT, command="upgrade abort")
+    await walk.blocked("step_failed", "b")
+    await walk.obey("rollout", command="upgrade abort")
 
 
-@walks(RolloutCode.ROLLBACK)
+@walks("rollback")
 @pytest.mark.parametrize("skipped", [False, True])
 async def test_rollback(walk, skipped):
     program = Turns("install")
     program.fixed.set()
     await rolls(walk, "--bake", "1h", b=program)
-    await walk.blocked(RolloutCode.BAKING, "")
+    await walk.blocked("baking", "")
     program.fixed.clear()  # the earlier version takes a while
     await walk.command("upgrade", "abort", "--rollback")
     await walk.blocked(
-        RolloutCode.ROLLBACK, "", "wait until every node has its previous version", "upgrade skip b"
+        "rollback", "", "wait until every node has its previous version", "upgrade skip b"
     )
     if skipped:
         await walk.command("upgrade", "skip", "b")
     program.fixed.set()
-    await walk.freed(RolloutCode.ROLLBACK)
+    await walk.freed("rollback")
 
 
-@walks(RolloutCode.ROLLOUT_PAUSED)
+@walks("rollout_paused")
 async def test_rollout_paused(walk):
     await rolls(walk, "--canary", "1")
-    await walk.obey(RolloutCode.ROLLOUT_PAUSED, command="upgrade resume")
+    await walk.obey("rollout_paused", command="upgrade resume")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.TURN_NOT_BEGUN)
+@walks("turn_not_begun")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_turn_not_begun(walk, gone):
     programs = await rolls(walk, "--skip", "b")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("rollout")
     await walk.crash("b")
     await walk.command("upgrade", "start", "2.0")
-    await walk.blocked(RolloutCode.TURN_NOT_BEGUN, "b", "start b again", "exclude it if it is gone")
+    await walk.blocked("turn_not_begun", "b", "start b again", "exclude it if it is gone")
     if gone:
         await walk.exclude("b")
     else:
         await walk.start("b", "1.0", programs.register, gossip="")
-    await walk.freed(RolloutCode.TURN_NOT_BEGUN, "b")
+    await walk.freed("turn_not_begun", "b")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.STEP_MANUAL)
+@walks("step_manual")
 async def test_step_manual(walk):
     await rolls(walk, b=Turns(steps=("drain",)))
-    await walk.blocked(
-        RolloutCode.STEP_MANUAL, "b", "install 2.0 on b", "peerupgrade upgrade skip b"
-    )
+    await walk.blocked("step_manual", "b", "install 2.0 on b", "peerupgrade upgrade skip b")
     walk.nodes["b"].installed_changed("2.0")
-    await walk.freed(RolloutCode.STEP_MANUAL, "b")
+    await walk.freed("step_manual", "b")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.STEP_FAILED)
+@walks("step_failed")
 @pytest.mark.parametrize("command", ["upgrade retry b", "upgrade skip b"])
 async def test_step_failed(walk, command):
     program = Turns("verify", RuntimeError("no answer"))
     await rolls(walk, b=program)
-    assert "no answer" in (await walk.blocked(RolloutCode.STEP_FAILED, "b")).evidence
+    assert "no answer" in (await walk.blocked("step_failed", "b")).evidence
     found = await walk.why("b")  # it does not operate, and the rollout says why
-    assert (RolloutCode.STEP_FAILED, "b") in found
-    assert (MemberCode.SUSPENDED, "b") not in found
+    assert ("step_failed", "b") in found
+    assert ("suspended", "b") not in found
     if "retry" in command:
         program.fixed.set()
-    await walk.obey(RolloutCode.STEP_FAILED, "b", command=command)
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.obey("step_failed", "b", command=command)
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.STEP_FAILED)
+@walks("step_failed")
 async def test_one_command_repeats_a_preparation_that_failed_everywhere(walk):
     """A script that all nodes share has a mistake, for example."""
     program = Turns("prepare", RuntimeError("no such release"), ("prepare", *STEPS))
@@ -183,53 +175,53 @@ async def test_one_command_repeats_a_preparation_that_failed_everywhere(walk):
         await walk.nodes[name].wait_operating()
     await walk.command("upgrade", "start", "2.0")
     for name in ("a", "b"):
-        await walk.blocked(RolloutCode.STEP_FAILED, name)
+        await walk.blocked("step_failed", name)
     program.fixed.set()
-    await walk.obey(RolloutCode.STEP_FAILED, "b", command="upgrade resume")
-    await walk.freed(RolloutCode.STEP_FAILED, "a")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.obey("step_failed", "b", command="upgrade resume")
+    await walk.freed("step_failed", "a")
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.STEP_UNKNOWN)
+@walks("step_unknown")
 @pytest.mark.parametrize("command", ["upgrade retry b", "upgrade skip b"])
 async def test_step_unknown(walk, command):
     program = Turns("drain")
     await rolls(walk, b=program)
-    await walk.blocked(RolloutCode.STEP_RUNS, "b")
+    await walk.blocked("step_runs", "b")
     await walk.crash("b")
     program.fixed.set()
     await walk.start("b", "1.0", program.register, gossip="")
-    await walk.blocked(RolloutCode.STEP_UNKNOWN, "b", "check b")
-    await walk.obey(RolloutCode.STEP_UNKNOWN, "b", command=command)
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.blocked("step_unknown", "b", "check b")
+    await walk.obey("step_unknown", "b", command=command)
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.DRAINED)
+@walks("drained")
 @pytest.mark.parametrize("how", ["fix", "start"])
 async def test_drained_because_its_undrain_failed(walk, how):
     program = Turns("undrain", RuntimeError("no answer"))
     await rolls(walk, "--failures", "1", b=program)
     remedy = ("fix what it reports: undrain is repeated by itself", "agent of b is started again")
-    assert "no answer" in (await walk.blocked(RolloutCode.DRAINED, "b", *remedy)).evidence
+    assert "no answer" in (await walk.blocked("drained", "b", *remedy)).evidence
     if how == "start":
         await walk.crash("b")
     program.fixed.set()
     if how == "start":
         await walk.start("b", "2.0", program.register, gossip="")
-    await walk.freed(RolloutCode.DRAINED, "b")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("drained", "b")
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.MEMBER_DOWN)
+@walks("member_down")
 @pytest.mark.parametrize("how", ["start", "skip", "exclude"])
 async def test_member_down(walk, how):
     program = Turns("drain")
     programs = await rolls(walk, b=program, names=("a", "b", "c"))
-    await walk.blocked(RolloutCode.STEP_RUNS, "b")
+    await walk.blocked("step_runs", "b")
     await walk.stop("c")
     program.fixed.set()
     await walk.blocked(
-        RolloutCode.MEMBER_DOWN,
+        "member_down",
         "c",
         "start c again",
         "peerupgrade upgrade skip c",
@@ -242,67 +234,67 @@ async def test_member_down(walk, how):
             await walk.command("upgrade", "skip", "c")
         case "exclude":
             await walk.exclude("c")
-    await walk.freed(RolloutCode.MEMBER_DOWN, "c")
+    await walk.freed("member_down", "c")
 
 
-@walks(RolloutCode.SOAKING)
+@walks("soaking")
 async def test_soaking(walk):
     await rolls(walk, "--soak", "1h")
-    await walk.obey(RolloutCode.SOAKING, command="upgrade change --soak 0s")
+    await walk.obey("soaking", command="upgrade change --soak 0s")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.STAGE)
+@walks("stage")
 async def test_stage(walk):
     await rolls(walk, "--stages", "1:1h")
-    await walk.obey(RolloutCode.STAGE, command="upgrade resume")
+    await walk.obey("stage", command="upgrade resume")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.PREPARING)
+@walks("preparing")
 async def test_preparing(walk):
     program = Turns("prepare", steps=("prepare", *STEPS))
     await rolls(walk, b=program)
     await program.reached.wait()
     assert walk.nodes["a"].operating == walk.nodes["b"].operating == "1.0"
-    await walk.obey(RolloutCode.PREPARING, command="upgrade skip b")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.obey("preparing", command="upgrade skip b")
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.WINDOW_CLOSED)
+@walks("window_closed")
 async def test_window_closed(walk):
     in_two_days = datetime.now(UTC) + timedelta(days=2)
     await rolls(walk, "--window", f"{in_two_days:%a} 10:00-11:00")
-    await walk.obey(RolloutCode.WINDOW_CLOSED, command="upgrade change --window 00:00-24:00")
+    await walk.obey("window_closed", command="upgrade change --window 00:00-24:00")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.BAKING)
+@walks("baking")
 async def test_baking(walk):
     await rolls(walk, "--bake", "1h")
-    await walk.obey(RolloutCode.BAKING, command="upgrade change --bake 0s")
+    await walk.obey("baking", command="upgrade change --bake 0s")
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.PROBATION)
+@walks("probation")
 async def test_probation(walk):
     await rolls(walk, "--probation", "1h")
-    await walk.blocked(RolloutCode.PROBATION, "", "wait 35")
-    await walk.obey(RolloutCode.PROBATION, command="upgrade pause --reason errors")
-    await walk.obey(RolloutCode.ROLLOUT_PAUSED, command="upgrade resume")
-    await walk.blocked(RolloutCode.PROBATION, "", "wait 35")
+    await walk.blocked("probation", "", "wait 35")
+    await walk.obey("probation", command="upgrade pause --reason errors")
+    await walk.obey("rollout_paused", command="upgrade resume")
+    await walk.blocked("probation", "", "wait 35")
     await walk.command("upgrade", "change", "--probation", "0s")
     await walk.data_is("2.0")
 
 
-@walks(MemberCode.NOT_WITHDRAWN)
+@walks("not_withdrawn")
 async def test_not_withdrawn(walk):
     await rolls(walk, "--probation", "1h")
-    await walk.blocked(RolloutCode.PROBATION, "", "wait 35")
+    await walk.blocked("probation", "", "wait 35")
     async with walk.nodes["b"].guard():
         await walk.command("upgrade", "pause", "--reason", "errors")
-        await walk.blocked(MemberCode.NOT_WITHDRAWN, "b", "start b again")
-    await walk.freed(MemberCode.NOT_WITHDRAWN, "b")
+        await walk.blocked("not_withdrawn", "b", "start b again")
+    await walk.freed("not_withdrawn", "b")
 
 
 class Probed(Turns):
@@ -315,12 +307,12 @@ class Probed(Turns):
         node.on_health(lambda: not self.ill, Probing(interval_s=0.05, failures=2))
 
 
-@walks(RolloutCode.UNHEALTHY_BEFORE)
+@walks("unhealthy_before")
 @pytest.mark.parametrize("how", ["wait", "skip"])
 async def test_unhealthy_before(walk, how):
     program = Probed()
     await rolls(walk, "--skip", "b", b=program)
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("rollout")
     program.ill = True
 
     async def ill():
@@ -330,70 +322,68 @@ async def test_unhealthy_before(walk, how):
     await walk.until(ill)
     await walk.command("upgrade", "start", "2.0")
     await walk.blocked(
-        RolloutCode.UNHEALTHY_BEFORE, "b", "it is upgraded before", "peerupgrade upgrade skip b"
+        "unhealthy_before", "b", "it is upgraded before", "peerupgrade upgrade skip b"
     )
     if how == "wait":
         program.ill = False
     else:
         await walk.command("upgrade", "skip", "b")
-    await walk.freed(RolloutCode.UNHEALTHY_BEFORE, "b")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("unhealthy_before", "b")
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.DRAINED)
+@walks("drained")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_drained_because_it_was_skipped_while_unhealthy(walk, gone):
     program = Probed("verify")
     await rolls(walk, b=program)
-    await walk.blocked(RolloutCode.STEP_RUNS, "b")
+    await walk.blocked("step_runs", "b")
     program.ill = True
     program.fixed.set()
     await walk.command("upgrade", "skip", "b")
-    await walk.blocked(RolloutCode.DRAINED, "b", "fix its program", "exclude it if it is gone")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.blocked("drained", "b", "fix its program", "exclude it if it is gone")
+    await walk.freed("rollout")
     if gone:
         await walk.crash("b")
         await walk.exclude("b")
     else:
         program.ill = False
-    await walk.freed(RolloutCode.DRAINED, "b")
+    await walk.freed("drained", "b")
 
 
-@walks(RolloutCode.UNHEALTHY_AFTER)
+@walks("unhealthy_after")
 @pytest.mark.parametrize("how", ["fix", "skip", "return"])
 async def test_unhealthy_after(walk, how):
     program = Probed()
     await rolls(walk, "--soak", "1h", b=program)
-    await walk.blocked(RolloutCode.SOAKING, "")
+    await walk.blocked("soaking", "")
     program.ill = True
     command = {"skip": "upgrade skip b", "return": "upgrade abort --rollback"}.get(how)
     if command is not None:
-        await walk.obey(RolloutCode.UNHEALTHY_AFTER, "b", command=command)
+        await walk.obey("unhealthy_after", "b", command=command)
     else:
-        await walk.blocked(
-            RolloutCode.UNHEALTHY_AFTER, "b", "fix it, then: peerupgrade upgrade resume"
-        )
+        await walk.blocked("unhealthy_after", "b", "fix it, then: peerupgrade upgrade resume")
         program.ill = False
-        await walk.freed(RolloutCode.UNHEALTHY_AFTER, "b")
-        await walk.obey(RolloutCode.ROLLOUT_PAUSED, command="upgrade resume")
+        await walk.freed("unhealthy_after", "b")
+        await walk.obey("rollout_paused", command="upgrade resume")
     program.ill = False
     if how != "return":
         await walk.command("upgrade", "change", "--soak", "0s")
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("rollout")
 
 
-@walks(RolloutCode.BUDGET_SPENT)
+@walks("budget_spent")
 @pytest.mark.parametrize("command", ["slot return c --unused", "upgrade change --budget 2"])
 async def test_budget_spent(walk, command):
     await rolls(walk, "--skip", "b", names=("a", "b", "c"), b=Turns())
-    await walk.freed(RolloutCode.ROLLOUT)
+    await walk.freed("rollout")
     await walk.command("slot", "take", "c", "--by", "a script")
     await walk.command("upgrade", "start", "2.0")
-    await walk.obey(RolloutCode.BUDGET_SPENT, "b", command=command)
+    await walk.obey("budget_spent", "b", command=command)
     await walk.data_is("2.0")
 
 
-@walks(RolloutCode.NOTHING_TO_DO)
+@walks("nothing_to_do")
 async def test_nothing_to_do(walk):
     await walk.start("a", "1.0", bootstrap_expect=1)
     await walk.nodes["a"].wait_operating()
@@ -404,12 +394,12 @@ async def test_nothing_to_do(walk):
     assert (code, "every member has 1.0" in said) == (ExitCode.REFUSED, True)
 
 
-@walks(MemberCode.PROGRAM_UNHEALTHY)
+@walks("program_unhealthy")
 async def test_program_unhealthy(walk):
     """One whose health the acting version waits for."""
     ill = True
     probing = Probing(interval_s=0.05, failures=2, ratio=0.0, required=True)
     await walk.start("a", register=lambda node: node.on_health(lambda: not ill, probing))
-    await walk.blocked(MemberCode.PROGRAM_UNHEALTHY, "a", "fix the program or its release on a")
+    await walk.blocked("program_unhealthy", "a", "fix the program or its release on a")
     ill = False
-    await walk.freed(MemberCode.PROGRAM_UNHEALTHY, "a")
+    await walk.freed("program_unhealthy", "a")

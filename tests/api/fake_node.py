@@ -21,8 +21,8 @@ from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombsto
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.reasons import member_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.errors import FrameFault
 from peerupgrade.measurements import Measurements
 from peerupgrade.ports import SendFault, Traffic
@@ -88,7 +88,7 @@ SNAPSHOT = Snapshot(
     slots={"n2": Slot("n2", "bob@desk", NOW_MS - 5_000, 1)},
 )
 OLDER = Blocker(
-    MemberCode.OLDER_VERSION,
+    member_reasons.older_version.code,
     "n2",
     NOW_MS - 2 * HOUR_MS,
     "n2 has 1.0 installed, the newest is 2.0",

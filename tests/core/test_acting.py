@@ -16,9 +16,6 @@ from peerupgrade.core.raising.decision_filter import (
     may_allow_decision,
     still_awaited,
 )
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
-from peerupgrade.core.reasons.data_reasons import DataCode
-from peerupgrade.core.reasons.member_reasons import MemberCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 
@@ -71,21 +68,21 @@ def test_acting_version_follows_the_lowest_installed_one():
 def test_one_old_member_blocks_the_raise():
     view = snapshot(record(upgrade=UPGRADE), member("a", "2.0"), member("b", "1.0"))
     assert decide(view) is None
-    assert codes(view) == [(MemberCode.OLDER_VERSION, "b")]
+    assert codes(view) == [("older_version", "b")]
 
 
 @pytest.mark.parametrize(
     ("changes", "members", "code"),
     [
-        ({"hold": Hold("ann", "friday", 1)}, [member("a", "2.0")], ClusterCode.HOLD),
-        ({}, [member("a", "2.0", membership=MembershipState.AWAY)], MemberCode.AWAY),
-        ({}, [member("a", "2.0"), member("b", "3.0", lowest="2.5")], MemberCode.LOWEST_SUPPORTED),
+        ({"hold": Hold("ann", "friday", 1)}, [member("a", "2.0")], "hold"),
+        ({}, [member("a", "2.0", membership=MembershipState.AWAY)], "away"),
+        ({}, [member("a", "2.0"), member("b", "3.0", lowest="2.5")], "lowest_supported"),
         (
             {"settled_revision": 4},
             [member("a", "2.0", operating_revision=1)],
-            MemberCode.NOT_CONFIRMED,
+            "not_confirmed",
         ),
-        ({"data": V("0.9")}, [member("a", "2.0")], DataCode.CONVERTING),
+        ({"data": V("0.9")}, [member("a", "2.0")], "converting"),
     ],
 )
 def test_blockers_of_a_raise(changes, members, code):
@@ -112,7 +109,7 @@ def test_no_raise_without_a_serving_member_to_convert_data():
     ]
     view = snapshot(record(upgrade=UPGRADE), *members)
     assert decide(view) is None
-    assert (ClusterCode.NO_SERVING_MEMBER, "") in codes(view)
+    assert ("no_serving_member", "") in codes(view)
     assert decide(snapshot(record(upgrade=UPGRADE), *members, member("c", "3.0"))) is not None
 
 
@@ -120,7 +117,7 @@ def test_no_raise_before_every_member_has_acknowledged_the_floor():
     raising = record(floor=V("2.0"), floor_revision=10, upgrade=UPGRADE)
     view = snapshot(raising, member("a", "2.0"), member("b", "2.0", acknowledged_revision=9))
     assert decide(view) is None
-    assert (MemberCode.UNRESPONSIVE, "b") in codes(view)
+    assert ("unresponsive", "b") in codes(view)
 
 
 def test_floor_is_withdrawn_after_a_rollback_or_a_hold():
@@ -168,7 +165,7 @@ def test_an_unverified_store_waits_for_its_quarantine_and_every_serving_member()
     assert decide(early) is None
     incomplete = snapshot(doubted, heard, silent, quarantine_until_ms=500)
     assert decide(incomplete) is None
-    assert codes(incomplete) == [(MemberCode.NOT_ATTACHED, "b")]
+    assert codes(incomplete) == [("not_attached", "b")]
     asleep = replace(silent, membership=MembershipState.STANDBY)
     complete = snapshot(doubted, heard, asleep, quarantine_until_ms=500)
     assert decide(complete).kind is DecisionKind.VERIFIED
@@ -315,7 +312,7 @@ def test_no_raise_while_a_program_is_unhealthy():
     dead = Health(HealthState.UNHEALTHY, "it exited with status 1", required=True, restarts=2)
     view = snapshot(record(upgrade=UPGRADE), member("a", "2.0"), member("b", "2.0", health=dead))
     assert decide(view) is None
-    assert codes(view) == [(MemberCode.PROGRAM_UNHEALTHY, "b")]
+    assert codes(view) == [("program_unhealthy", "b")]
     started = replace(dead, state=HealthState.UNKNOWN, note="")
     assert decide(snapshot(record(upgrade=UPGRADE), member("a", "2.0", health=started))) is None
     probed = replace(dead, required=False)

@@ -17,7 +17,6 @@ from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.judgement import Judgement
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, member, next_member, record, snapshot
@@ -165,7 +164,7 @@ def test_the_next_node_is_taken_down_after_a_success_only():
     waits = upgraded(Health(UNKNOWN, "errors has 2 of 3 samples", required=True))
     assert next_member(waits, NOW_MS) is None
     found = [blocker for blocker in find_blockers(waits, NOW_MS) if blocker.subject == "a"]
-    assert [blocker.code for blocker in found] == [RolloutCode.UNHEALTHY_AFTER]
+    assert [blocker.code for blocker in found] == ["unhealthy_after"]
     assert found[0].evidence.endswith("is not known to be healthy yet: errors has 2 of 3 samples")
     assert next_member(upgraded(Health(HEALTHY)), NOW_MS).id == "b"
 

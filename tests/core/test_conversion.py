@@ -16,7 +16,6 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.data_reasons import DataCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 
@@ -176,7 +175,7 @@ def test_data_version_rises_when_counters_and_scan_agree():
     assert decide(done) is None
     assert decide(done, "notes", data_durable=True).kind is DecisionKind.CONVERTED
     assert decide(done, "notes", data_durable=True, data_read=False) is None
-    assert blocked(done) == {(DataCode.CONVERTING, "notes")}
+    assert blocked(done) == {("converting", "notes")}
 
 
 def test_data_version_waits_for_the_replicas():
@@ -197,20 +196,20 @@ def test_older_records_block_even_if_a_scan_has_found_none():
 def test_a_parked_record_is_a_blocker():
     shown = view({"1.0": 1}, parked={"k": Parked("1.0", "ValueError: no", 5)})
     assert decide(shown, "notes") is None
-    assert blocked(shown) == {(DataCode.PARKED, "notes/k")}
+    assert blocked(shown) == {("parked", "notes/k")}
 
 
 def test_many_parked_records_are_summarized():
     parked = {f"k{n:02}": Parked("1.0", "no", 5) for n in range(30)}
     found = blocked(view({"1.0": 30}, parked=parked))
     assert len(found) == 21
-    assert (DataCode.PARKED, "notes") in found
+    assert ("parked", "notes") in found
 
 
 def test_records_without_a_codec_are_a_blocker():
     shown = view({"1.0": 1}, formats=())
     assert decide(shown, "notes") is None
-    assert blocked(shown) == {(DataCode.NO_CODEC, "notes")}
+    assert blocked(shown) == {("no_codec", "notes")}
 
 
 def test_an_older_program_cannot_know_the_newest_format():
@@ -221,7 +220,7 @@ def test_an_older_program_cannot_know_the_newest_format():
     shown = view({"1.0": 5}, formats=())
     shown = replace(shown, members={**shown.members, "b": older})
     assert decide(shown, "notes", data_durable=True) is None
-    assert (DataCode.NO_CODEC, "notes") in blocked(shown)
+    assert ("no_codec", "notes") in blocked(shown)
 
 
 def test_an_empty_collection_is_no_blocker():

@@ -11,8 +11,6 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.freezes import AddFreeze, RemoveFreeze, change_freezes
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.errors import ConfigError, RefusedError
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.support.values import replace
@@ -38,7 +36,7 @@ def test_no_node_is_taken_down_in_a_freeze():
     assert next_member(shown, BEGINS_MS) is None
     assert next_member(shown, ENDS_MS - 1) is None
     assert next_member(shown, ENDS_MS).id == "a"
-    assert told(shown, BEGINS_MS) == [RolloutCode.ROLLOUT, ClusterCode.FROZEN]
+    assert told(shown, BEGINS_MS) == ["rollout", "frozen"]
     assert next_deadline_ms(shown, BEGINS_MS, 0) == ENDS_MS
 
 
@@ -71,7 +69,7 @@ def test_the_acting_version_does_not_rise_in_a_freeze():
     assert began.kind is DecisionKind.BEGAN
     shown = replace(shown, record=began.record)
     assert next_decision(shown, BEGINS_MS, MasterKnowledge()) is None
-    assert told(shown, BEGINS_MS) == [ClusterCode.FROZEN]
+    assert told(shown, BEGINS_MS) == ["frozen"]
     floor = next_decision(shown, ENDS_MS, MasterKnowledge())
     assert floor.kind is DecisionKind.FLOOR
 

@@ -14,9 +14,6 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnStep
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
-from peerupgrade.core.reasons.member_reasons import MemberCode
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 
@@ -85,13 +82,11 @@ def test_blockers_about_members_show_the_evidence_of_gossip(crowd):
     plain = all_blockers(view, view.now_ms)
     found = {(one.code, one.subject): one.evidence for one in with_gossip_evidence(plain, gossip)}
     failed = f"gossip of {ASKED}: failed by n00000"
-    assert failed in found[MemberCode.OLDER_VERSION, DEAD]
-    assert "last contact 15 s ago" in found[MemberCode.OLDER_VERSION, DEAD]
-    assert found[MemberCode.OLDER_VERSION, "stranger"].endswith(
-        "n000000 does not know it by gossip"
-    )
-    assert "gossip" not in found[MemberCode.OLDER_VERSION, ASKED]  # it knows itself
-    assert found[ClusterCode.HOLD, ""] == "ann holds the acting version: closing"
+    assert failed in found["older_version", DEAD]
+    assert "last contact 15 s ago" in found["older_version", DEAD]
+    assert found["older_version", "stranger"].endswith("n000000 does not know it by gossip")
+    assert "gossip" not in found["older_version", ASKED]  # it knows itself
+    assert found["hold", ""] == "ann holds the acting version: closing"
     assert [(one.code, one.subject) for one in plain] == list(found)  # it only shows
 
 
@@ -122,7 +117,7 @@ def test_a_failed_member_is_shown_without_an_upgrade(crowd):
     (told,) = with_gossip_evidence(
         with_unreachable_members(plain, view, gossip, view.now_ms), gossip
     )
-    assert (told.code, told.subject) == (MemberCode.UNRESPONSIVE, DEAD)
+    assert (told.code, told.subject) == ("unresponsive", DEAD)
     assert 14_000 < view.now_ms - told.since_ms < 20_000
     assert "failed by" in told.evidence
     away = replace(view.members[DEAD], membership=MembershipState.AWAY)
@@ -139,7 +134,7 @@ def test_a_blocker_of_a_dead_member_begins_with_its_last_contact(crowd):
     plain = find_blockers(view, view.now_ms, gossip.unreachable)
     found = with_unreachable_members(plain, view, gossip, view.now_ms)
     (told,) = [one for one in found if one.subject == DEAD]
-    assert told.code is RolloutCode.MEMBER_DOWN
+    assert told.code == "member_down"
     assert 14_000 < view.now_ms - told.since_ms < 20_000
 
 
@@ -157,9 +152,9 @@ def test_a_member_that_does_not_return_from_its_upgrade_needs_an_operator(
     view = snapshot(record(rollout=begun), away, *others, now_ms=9_000_000)
     plain = find_blockers(view, view.now_ms, gossip.unreachable)
     found = without_false_comfort(with_unreachable_members(plain, view, gossip, view.now_ms))
-    missed = [one.subject for one in found if one.code is MemberCode.UNRESPONSIVE]
+    missed = [one.subject for one in found if one.code == "unresponsive"]
     assert missed == [DEAD] * needs_action
-    (rollout,) = [one for one in found if one.code is RolloutCode.ROLLOUT]
+    (rollout,) = [one for one in found if one.code == "rollout"]
     assert rollout.remedy.startswith("no action needed") != needs_action
 
 

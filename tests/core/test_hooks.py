@@ -12,7 +12,6 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.data_reasons import DataCode
 from peerupgrade.core.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, read, requested
@@ -106,7 +105,7 @@ def raised_with_steps():
 def test_migrations_stay_due_after_their_programs_have_left(others):
     view = snapshot(raised_with_steps(), member("b", "2.0"), *others)
     assert due_hooks(view) == {V("2.0")}
-    (waits,) = [one for one in all_blockers(view, 1_000_000) if one.code is DataCode.MIGRATION]
+    (waits,) = [one for one in all_blockers(view, 1_000_000) if one.code == "migration"]
     assert waits.remedy == "start a program that registers the hooks of 2.0"
     finished = state(3, 3, phase=StepPhase.MIGRATION, finished=True)
     assert due_hooks(replace(view, steps={finished.key: finished})) == frozenset()
@@ -205,15 +204,15 @@ def codes(view):
 
 
 def test_blockers_show_the_progress_of_steps():
-    waits = (DataCode.BEFORE_STEP, "2.0", "the hooks before 2.0 have not begun")
+    waits = ("before_step", "2.0", "the hooks before 2.0 have not begun")
     assert waits in codes(at(raising()))
     half = "hook 'fill' for 2.0: [##########..........] 5 of 10 done, about 10 s left"
-    assert (DataCode.BEFORE_STEP, "2.0 fill", half) in codes(at(raising(), state(5, 10)))
+    assert ("before_step", "2.0 fill", half) in codes(at(raising(), state(5, 10)))
     failed = "hook 'fill' for 2.0 failed: no room"
-    assert (DataCode.BEFORE_STEP, "2.0 fill", failed) in codes(
+    assert ("before_step", "2.0 fill", failed) in codes(
         at(raising(), state(5, 10, failure="no room"))
     )
-    runs = (DataCode.MIGRATION, "2.0 fill", "migration 'fill' for 2.0 is running")
+    runs = ("migration", "2.0 fill", "migration 'fill' for 2.0 is running")
     assert runs in codes(at(settled(), state(phase=StepPhase.MIGRATION)))
     finished = state(10, 10, finished=True)
-    assert not any(code is DataCode.BEFORE_STEP for code, *_ in codes(at(raising(), finished)))
+    assert not any(code == "before_step" for code, *_ in codes(at(raising(), finished)))

@@ -11,7 +11,6 @@ from peerupgrade.core.messages.requests import Exclude, ReadSnapshot
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, requested
@@ -157,16 +156,16 @@ def told_of(work, **changes):
 @pytest.mark.parametrize(
     ("state", "code"),
     [
-        (TurnState.RUNNING, RolloutCode.STEP_RUNS),
-        (TurnState.WAITING, RolloutCode.STEP_MANUAL),
-        (TurnState.FAILED, RolloutCode.STEP_FAILED),
-        (TurnState.UNKNOWN, RolloutCode.STEP_UNKNOWN),
+        (TurnState.RUNNING, "step_runs"),
+        (TurnState.WAITING, "step_manual"),
+        (TurnState.FAILED, "step_failed"),
+        (TurnState.UNKNOWN, "step_unknown"),
     ],
 )
 def test_blockers_show_that_a_lease_has_ended_during_an_upgrade(state, code):
     work = TurnProgress("3.10", V("2.0"), V("1.0"), TurnStep.INSTALL, state)
     blocker = told_of(work, until_ms=NOW_MS - 12_000)
-    assert blocker.code is code
+    assert blocker.code == code
     assert "its lease ended 12 s ago, and it is not excluded" in blocker.evidence
     assert "start b again" in blocker.remedy
     assert "peerupgrade exclude b --confirm-stopped --reason gone" in blocker.remedy

@@ -33,7 +33,6 @@ from peerupgrade.core.messages.replies import Admitted, Attached, Conflict, Fail
 from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Leave
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.core.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, report_of
@@ -254,7 +253,7 @@ def test_a_node_with_a_copied_state_is_suspended_and_names_its_successor(away):
     assert not original.node.mastership.eligible
     (told,) = [one for one in original.waiting(Emit) if one.event == "superseded"]
     blocker = local_blockers(node_status(original.node, original.now_s), 0, True)[-1]
-    assert blocker.code is MemberCode.SUSPENDED
+    assert blocker.code == "suspended"
     for text in (told.detail, blocker.evidence):
         assert "http://here:1" in text
         assert "http://there:2" in text

@@ -8,7 +8,6 @@ from peerupgrade.core.messages.inputs import BroadcastReceived, InstalledChanged
 from peerupgrade.core.messages.replies import Conflict, Fenced, NotMember, Refused, Unverified
 from peerupgrade.core.messages.requests import Admit, Claim, Commit, Exclude, SetHold
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.store import LockState, StoreState
 from tests.core.bench import Bench
@@ -167,7 +166,7 @@ def test_a_member_with_a_contradicting_version_list_stops():
     bench.feed(InstalledChanged(V("2.1"), V("0"), ours)).settle()
     assert bench.operated == ["1.0", None]
     found = local_blockers(node_status(bench.node, bench.now_s), 0, store_answers=True)
-    evidence = {one.code: one.evidence for one in found}[MemberCode.SUSPENDED]
+    evidence = {one.code: one.evidence for one in found}["suspended"]
     assert evidence == (
         "a does not operate: version 2 of its version_list is b, the cluster's is c"
     )

@@ -25,12 +25,8 @@ from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
+from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.data_reasons import DataCode
-from peerupgrade.core.reasons.member_reasons import MemberCode
-from peerupgrade.core.reasons.node_reasons import NodeCode
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.store.admission import admit
 from peerupgrade.core.store.state import StoreState, Transaction
 from tests.core.builders import V, member, record, snapshot
@@ -88,7 +84,7 @@ def test_away_members_and_slots_are_marked():
         (AWAY, ""),
         (SERVING, "bob"),
     ]
-    assert blocker_codes(plan) == [(MemberCode.AWAY, "a")]
+    assert blocker_codes(plan) == [("away", "a")]
 
 
 @pytest.mark.parametrize(
@@ -107,7 +103,7 @@ def test_unreachable_members_block(changes, silent, answers, installed):
     plan = planned(view, unreachable=silent)
     (turn,) = (one for one in (*plan.order, *plan.done) if one.member.id == "a")
     assert turn.is_reachable == answers
-    assert ((MemberCode.UNRESPONSIVE, "a") in blocker_codes(plan)) == (not answers)
+    assert (("unresponsive", "a") in blocker_codes(plan)) == (not answers)
 
 
 def test_zones_count_only_reachable_serving_members():
@@ -182,10 +178,10 @@ def test_there_are_no_batches_without_members_to_upgrade():
 @pytest.mark.parametrize(
     ("changes", "found"),
     [
-        ({"health": Health(HealthState.UNHEALTHY, "503")}, [(RolloutCode.UNHEALTHY_BEFORE, "a")]),
+        ({"health": Health(HealthState.UNHEALTHY, "503")}, [("unhealthy_before", "a")]),
         ({"health": Health(HealthState.HEALTHY)}, []),
-        ({"membership": STANDBY}, [(RolloutCode.MEMBER_DOWN, "a")]),
-        ({"membership": AWAY}, [(MemberCode.AWAY, "a")]),
+        ({"membership": STANDBY}, [("member_down", "a")]),
+        ({"membership": AWAY}, [("away", "a")]),
     ],
 )
 def test_members_that_would_not_be_upgraded_block(changes, found):
@@ -197,7 +193,7 @@ def test_a_slot_of_another_owner_blocks():
     view = snapshot(record(), member("a"), member("b"), slots={"b": Slot("b", "bob", 5, 1)})
     (blocker,) = planned(view).blockers
     assert (blocker.code, "b has a slot of bob" in blocker.evidence) == (
-        RolloutCode.BUDGET_SPENT,
+        "budget_spent",
         True,
     )
     assert planned(view, strategy=Strategy(budget=2)).ok
@@ -218,7 +214,7 @@ def test_the_lowest_supported_version_can_require_an_intermediate_one():
     plan = planned(snapshot(record(), member("a")), "3.0", "2.0")
     assert plan.intermediate == IntermediateVersion(V("2.0"), V("3.0"), V("1.0"))
     (blocker,) = plan.blockers
-    assert (blocker.code, plan.ok) == (MemberCode.LOWEST_SUPPORTED, False)
+    assert (blocker.code, plan.ok) == ("lowest_supported", False)
     assert "it supports 2.0 to 3.0, the cluster acts at 1.0" in blocker.evidence
     assert blocker.remedy == (
         "first bring the cluster to 2.0 or newer, below 3.0, that still supports 1.0"
@@ -234,16 +230,16 @@ def test_no_version_fits_below_one_that_supports_only_itself():
 
 def test_no_intermediate_version_if_all_members_are_upgraded():
     plan = planned(snapshot(record(), member("a", "3.0")), "3.0", "2.0")
-    assert (plan.intermediate, blocker_codes(plan)) == (None, [(RolloutCode.NOTHING_TO_DO, "")])
+    assert (plan.intermediate, blocker_codes(plan)) == (None, [("nothing_to_do", "")])
 
 
 def test_older_data_needs_no_intermediate_version():
     view = snapshot(record("2.0", data=V("1.0")), member("a", "2.0"))
     plan = planned(view, "3.0", "2.0")
     assert plan.intermediate is None
-    assert blocker_codes(plan) == [(MemberCode.LOWEST_SUPPORTED, ""), (DataCode.CONVERTING, "")]
+    assert blocker_codes(plan) == [("lowest_supported", ""), ("converting", "")]
     assert "wait until the data is converted to 2.0" in plan.blockers[0].remedy
-    assert planned(view, "3.0", "1.0").blockers[0].code is DataCode.CONVERTING
+    assert planned(view, "3.0", "1.0").blockers[0].code == "converting"
 
 
 def test_an_intermediate_version_must_support_the_oldest_data():
@@ -270,7 +266,7 @@ def test_members_with_the_version_tell_what_it_supports():
 def test_an_older_version_is_refused(now, said):
     plan = planned(snapshot(now, member("a", "2.0")), "1.5")
     (blocker, *_) = plan.blockers
-    assert (blocker.code, plan.order) == (MemberCode.OLDER_VERSION, ())
+    assert (blocker.code, plan.order) == ("older_version", ())
     assert said in blocker.evidence
 
 
@@ -285,23 +281,23 @@ def test_blockers_that_the_upgrade_removes_are_left_out():
         member("c", "2.0", lowest="1.5", membership=STANDBY),
     )
     today = {one.code for one in all_blockers(view, view.now_ms)}
-    assert today == {MemberCode.OLDER_VERSION, MemberCode.TOO_NEW}
+    assert today == {"older_version", "too_new"}
     plan = planned(view, lowest="1.0", strategy=Strategy(budget=2))
     assert (plan.blockers, len(plan.current_blockers)) == ((), 2)
     # The one that stands by counts as down: one more needs a budget of two.
     (blocker,) = planned(view, lowest="1.0").blockers
-    assert (blocker.code, blocker.subject) == (RolloutCode.BUDGET_SPENT, "a")
+    assert (blocker.code, blocker.subject) == ("budget_spent", "a")
     assert "c is down" in blocker.evidence
     assert "raise the --budget" in blocker.remedy
     newer = replace(view.members["c"], installed=V("3.0"), lowest=V("3.0"))
     plan = planned(snapshot(view.record, view.members["a"], newer), lowest="1.0")
-    assert blocker_codes(plan) == [(MemberCode.TOO_NEW, "c")]
+    assert blocker_codes(plan) == [("too_new", "c")]
 
 
 def test_a_hold_blocks_until_it_has_ended():
     hold = Hold("ann", "closing", 5)
     view = snapshot(record(hold=hold), member("a"))
-    assert (planned(view).hold, blocker_codes(planned(view))) == (hold, [(ClusterCode.HOLD, "")])
+    assert (planned(view).hold, blocker_codes(planned(view))) == (hold, [("hold", "")])
     over = replace(hold, until_ms=view.now_ms)
     plan = planned(snapshot(record(hold=over), member("a")))
     assert (plan.hold, plan.ok) == (None, True)
@@ -309,9 +305,9 @@ def test_a_hold_blocks_until_it_has_ended():
 
 def test_an_unsettled_raise_and_local_problems_block():
     view = snapshot(record(settled_revision=4), member("a"), member("b", operating_revision=4))
-    local = Blocker(NodeCode.NO_MASTER, "", 0, "no master", "wait")
+    local = Blocker(node_reasons.no_master.code, "", 0, "no master", "wait")
     plan = planned(view, current_blockers=[*all_blockers(view, view.now_ms), local])
-    assert blocker_codes(plan) == [(MemberCode.NOT_CONFIRMED, "b"), (NodeCode.NO_MASTER, "")]
+    assert blocker_codes(plan) == [("not_confirmed", "b"), ("no_master", "")]
 
 
 def test_each_blocker_is_listed_once():
@@ -319,15 +315,15 @@ def test_each_blocker_is_listed_once():
         record(floor=V("2.0"), floor_revision=200, upgrade=UpgradeInProgress("1.0", 5)),
         member("a", "2.0"),
     )
-    assert blocker_codes(planned(view, unreachable={"a"})) == [(MemberCode.UNRESPONSIVE, "a")]
+    assert blocker_codes(planned(view, unreachable={"a"})) == [("unresponsive", "a")]
 
 
 @pytest.mark.parametrize(
     ("view", "code"),
     [
-        (snapshot(None), ClusterCode.FORMING),
-        (snapshot(record(None, data=None, bootstrap_expect=2), member("a")), ClusterCode.FORMING),
-        (snapshot(record(identity="older"), member("a", verification=1)), MemberCode.NOT_ATTACHED),
+        (snapshot(None), "forming"),
+        (snapshot(record(None, data=None, bootstrap_expect=2), member("a")), "forming"),
+        (snapshot(record(identity="older"), member("a", verification=1)), "not_attached"),
     ],
 )
 def test_a_cluster_without_a_possible_raise_shows_why(view, code):
@@ -427,7 +423,7 @@ def test_a_rehearsal_improves_the_estimate_and_its_failures_block():
     failed = rehearsal(failed=3, failures=[Failure("k7", "1.0", "KeyError: 'x'")])
     plan = planned(view, rehearsals=[failed])
     (blocker,) = plan.blockers
-    assert (blocker.code, blocker.subject, plan.ok) == (DataCode.PARKED, "notes", False)
+    assert (blocker.code, blocker.subject, plan.ok) == ("parked", "notes", False)
     assert "3 of 40 sampled records" in blocker.evidence
     assert "k7: KeyError: 'x'" in blocker.evidence
 
@@ -510,9 +506,9 @@ def test_the_message_is_that_of_a_refusal():
 def test_a_plan_without_changes_is_not_ok():
     view = snapshot(record(), member("a"), member("b"), member("c", "2.0"))
     everyone = planned(view, skip=("a", "b"))
-    assert blocker_codes(everyone) == [(RolloutCode.NOTHING_TO_DO, "")]
+    assert blocker_codes(everyone) == [("nothing_to_do", "")]
     assert everyone.blockers[0].evidence == "every node that lacks 2.0 is skipped: a, b"
-    assert blocker_codes(planned(view, "1.0")) == [(RolloutCode.NOTHING_TO_DO, "")]
+    assert blocker_codes(planned(view, "1.0")) == [("nothing_to_do", "")]
     assert planned(view, skip=("a",)).ok
 
 

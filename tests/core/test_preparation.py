@@ -17,7 +17,6 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
     ResumeRollout,
@@ -120,7 +119,7 @@ def test_a_failed_preparation_pauses_the_rollout_and_takes_nobody_down():
     paused = replace(shown, record=decision.record)
     assert next_member(paused, NOW_MS) is None
     (failed,) = [one for one in find_blockers(paused, NOW_MS) if one.subject == "a"]
-    assert failed.code is RolloutCode.STEP_FAILED
+    assert failed.code == "step_failed"
     assert "upgrade retry a" in failed.remedy
     assert not [one for one in find_blockers(paused, NOW_MS) if one.code == "rollout_paused"]
 
@@ -141,7 +140,7 @@ def test_no_member_begins_to_prepare_while_the_rollout_is_paused():
 
 def test_what_is_being_prepared_is_shown():
     shown = view(able("a"), able("b", result()), able("c"), rollout=rollout(order("a")))
-    (reason,) = [one for one in find_blockers(shown, NOW_MS) if one.code is RolloutCode.PREPARING]
+    (reason,) = [one for one in find_blockers(shown, NOW_MS) if one.code == "preparing"]
     assert "prepared on a" in reason.evidence
     assert "nodes left: 2" in reason.evidence
     steps = [

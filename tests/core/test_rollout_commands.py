@@ -14,7 +14,6 @@ from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.raising.blockers import raise_blockers
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
     ChangeRollout,
@@ -233,7 +232,7 @@ def test_a_rollback_is_over_once_all_serve_with_what_they_had():
         step = rollout_decision(shown, NOW_MS, ())
         assert (step is None) == waits
         if waits:
-            assert "nodes left: a" in reason(shown, RolloutCode.ROLLOUT).evidence
+            assert "nodes left: a" in reason(shown, "rollout").evidence
             assert any(one.subject == "a" for one in find_blockers(shown, NOW_MS))
             left = apply_command(shown, SkipNode("a", "ann")).rollout
             over = view(*shown.members.values(), rollout=left)
@@ -257,7 +256,7 @@ def test_a_failed_installation_of_the_earlier_version_can_be_retried():
     failed = at(state=TurnState.FAILED, version=V("1.0"), restores=True, attempt=2)
     given = turn(abandoned=True, restores=True)
     shown = view(member("a", turn_progress=failed), rollout=rollout(given, rollback=True))
-    assert reason(shown, RolloutCode.STEP_FAILED).subject == "a"
+    assert reason(shown, "step_failed").subject == "a"
     assert rollout_decision(shown, NOW_MS, ()).kind is DecisionKind.ROLLOUT_PAUSED
     (again,) = apply_command(shown, RetryNode("a", "ann")).rollout.turns
     assert again.attempt == 3
@@ -357,12 +356,12 @@ def test_no_rollout_starts_during_a_downgrade():
 def test_a_canary_of_all_nodes_pauses_before_the_raise(canary):
     members = [brought("a"), brought("b", "3.11")]
     waits = view(*members, rollout=rollout(canary=canary))
-    assert [one.code for one in raise_blockers(waits, NOW_MS)] == [RolloutCode.ROLLOUT_PAUSED]
+    assert [one.code for one in raise_blockers(waits, NOW_MS)] == ["rollout_paused"]
     step = rollout_decision(waits, NOW_MS, ())
     assert (step.kind, step.record.rollout.pause.by) == (DecisionKind.ROLLOUT_PAUSED, "canary")
     paused = view(*members, rollout=step.record.rollout)
     assert rollout_decision(paused, NOW_MS, ()) is None
-    assert [one.code for one in raise_blockers(paused, NOW_MS)] == [RolloutCode.ROLLOUT_PAUSED]
+    assert [one.code for one in raise_blockers(paused, NOW_MS)] == ["rollout_paused"]
     assert codes(paused) == [("rollout", ""), ("rollout_paused", "")]
     resumed = view(*members, rollout=apply_command(paused, ResumeRollout("ann")).rollout)
     assert raise_blockers(resumed, NOW_MS) == []

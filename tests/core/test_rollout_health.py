@@ -13,7 +13,6 @@ from peerupgrade.core.model.rollout import TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.raising.blockers import raise_blockers
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipNode, apply_command
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.slots import slot_request
@@ -79,13 +78,13 @@ def test_a_drained_member_is_a_blocker_with_or_without_a_rollout(step):
         (told,) = [
             one
             for one in find_blockers(view(left, member("b"), rollout=rolls), NOW_MS)
-            if one.code is RolloutCode.DRAINED
+            if one.code == "drained"
         ]
         assert (told.subject, "503" in told.evidence) == ("a", True)
         again = "undrain is repeated by itself" in told.remedy
         assert again == (step is TurnStep.UNDRAIN)
     in_turn = rollout(turn(abandoned=True))
-    assert RolloutCode.DRAINED not in codes(view(left, rollout=in_turn))
+    assert "drained" not in codes(view(left, rollout=in_turn))
 
 
 @pytest.mark.parametrize("state", [TurnState.DRAINED, TurnState.RUNNING, TurnState.FAILED])
@@ -228,16 +227,16 @@ def test_blockers_show_the_newest_probe_and_its_time():
         changed = replace(paused.members["a"], health=health, changed_at_ms=900, **changes)
         return replace(paused, members={**paused.members, "a": changed})
 
-    ill = reason(now(health(note="refused"), health_since_ms=700), RolloutCode.UNHEALTHY_AFTER)
+    ill = reason(now(health(note="refused"), health_since_ms=700), "unhealthy_after")
     assert (ill.since_ms, ill.evidence) == (700, "a was upgraded to 2.0, and is unhealthy: refused")
     begins = now(Health(HealthState.UNKNOWN, "refused"))
-    assert reason(begins, RolloutCode.UNHEALTHY_AFTER).evidence.endswith(
+    assert reason(begins, "unhealthy_after").evidence.endswith(
         "is not known to be healthy yet: refused"
     )
-    assert reason(begins, RolloutCode.UNHEALTHY_AFTER).since_ms == 900
-    well = reason(now(HEALTHY), RolloutCode.ROLLOUT_PAUSED).evidence
+    assert reason(begins, "unhealthy_after").since_ms == 900
+    well = reason(now(HEALTHY), "rollout_paused").evidence
     assert well == f"a paused the rollout: {WORSE}; a is healthy again"
-    silent = reason(now(HEALTHY), RolloutCode.UNHEALTHY_AFTER, {"a"})
+    silent = reason(now(HEALTHY), "unhealthy_after", {"a"})
     assert silent.evidence == "a was upgraded to 2.0, and became unreachable"
 
 
@@ -250,15 +249,15 @@ def test_a_failed_turn_shows_the_newest_probe():
         (health(note="refused"), "is unhealthy: refused"),
     ):
         shown = view(member("a", "2.0", turn_progress=work, health=found), rollout=rollout(turn()))
-        evidence = reason(shown, RolloutCode.STEP_FAILED).evidence
+        evidence = reason(shown, "step_failed").evidence
         assert evidence.endswith(f"its probes fail: 503; by the newest probe it {words}")
     same = view(
         member("a", "2.0", turn_progress=work, health=health(note="503")), rollout=rollout(turn())
     )
-    assert reason(same, RolloutCode.STEP_FAILED).evidence.endswith("its probes fail: 503")
+    assert reason(same, "step_failed").evidence.endswith("its probes fail: 503")
     other = at(TurnStep.VERIFY, TurnState.FAILED)
     shown = view(member("a", turn_progress=other, health=HEALTHY), rollout=rollout(turn()))
-    assert "probe" not in reason(shown, RolloutCode.STEP_FAILED).evidence
+    assert "probe" not in reason(shown, "step_failed").evidence
 
 
 def test_a_member_is_not_judged_during_its_turn():
@@ -406,7 +405,7 @@ def test_aborts_and_rollbacks_have_no_bake_time():
 
 def test_no_raise_during_the_bake_time():
     shown = view(brought("a"), brought("b"), rollout=rollout(bake_ms=500))
-    assert [one.code for one in raise_blockers(shown, NOW_MS)] == [RolloutCode.BAKING]
+    assert [one.code for one in raise_blockers(shown, NOW_MS)] == ["baking"]
     waits = view(brought("a"), member("b"), rollout=rollout(bake_ms=500))
     assert ("baking", "") not in codes(waits)  # the rollout itself is named
 
@@ -414,7 +413,7 @@ def test_no_raise_during_the_bake_time():
 def test_no_raise_while_a_member_is_rolled_back():
     shown = view(brought("a"), brought("b"), rollout=rollout(rolling_back=("b",), skipped=("b",)))
     (found,) = raise_blockers(shown, NOW_MS)
-    assert (found.code, found.remedy.endswith("skip b")) == (RolloutCode.ROLLBACK, True)
+    assert (found.code, found.remedy.endswith("skip b")) == ("rollback", True)
     assert "b: rolled back to the previous version" in found.evidence
 
 

@@ -9,7 +9,6 @@ from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.rollout_options import parse_options
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
 from peerupgrade.core.rollout.commands import ChangeRollout, ResumeRollout, apply_command
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.order import should_hand_over
@@ -94,7 +93,7 @@ def test_a_stage_ends_after_its_time_or_with_a_resume():
     first = view(upgraded("a", 1), member("b"), *two, rollout=staged)
     assert next_member(first, NOW_MS) is None
     assert rollout_decision(first, NOW_MS + 9_999, ()) is None
-    (waits,) = [one for one in find_blockers(first, NOW_MS) if one.code is RolloutCode.STAGE]
+    (waits,) = [one for one in find_blockers(first, NOW_MS) if one.code == "stage"]
     assert waits.remedy == "wait 10 s; or go on now: peerupgrade upgrade resume"
     ended = rollout_decision(first, NOW_MS + 10_000, ())
     assert (ended.kind, ended.record.rollout.stages_done) == (DecisionKind.STAGE_ENDED, 1)
@@ -269,7 +268,7 @@ def test_no_turn_begins_outside_of_windows():
     assert slot_request(shown, now_ms, ()) is None
     assert rollout_decision(replace(shown, slots={"a": Slot("a", BY, 1, 1)}), now_ms, {"a"}) is None
     (_, told) = find_blockers(shown, now_ms)
-    assert (told.code, told.since_ms) == (RolloutCode.WINDOW_CLOSED, MONDAY_MS)
+    assert (told.code, told.since_ms) == ("window_closed", MONDAY_MS)
     assert "mon 22:00-23:00 UTC, wed 00:00-24:00 UTC" in told.evidence
     assert "mon 2025-12-01 22:00 UTC, in 10.0 h" in told.remedy
     assert next_member(shown, MONDAY_MS + 22 * HOUR_MS).id == "a"

@@ -8,7 +8,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import Turn, TurnState, TurnStep
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout_reasons import unhealthy
+from peerupgrade.core.reasons.rollout_reasons import unhealthy_after, unhealthy_before
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.slots import slot_request
@@ -252,7 +252,11 @@ def test_blockers_show_the_current_step(work, code):
 @pytest.mark.parametrize("upgraded", [False, True])
 def test_a_program_that_has_just_started_needs_nobody(upgraded):
     started = member("a", health=UNKNOWN, health_since_ms=NOW_MS)
-    one = unhealthy(started, UNKNOWN, upgraded=upgraded, rollout=rollout())
+    one = (
+        unhealthy_after(started, UNKNOWN, rollout())
+        if upgraded
+        else unhealthy_before(started, UNKNOWN)
+    )
     needed = [
         not shown.in_progress
         for passed_ms in (9_000, 11_000)

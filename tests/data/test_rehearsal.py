@@ -9,7 +9,6 @@ import pytest_asyncio
 from peerupgrade.cli import main
 from peerupgrade.core.messages.requests import Scan
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.reasons.member_reasons import MemberCode
 from peerupgrade.data.formats import Formats
 from peerupgrade.data.rehearsal import rehearse as convert_sample
 from peerupgrade.errors import ExitCode
@@ -67,7 +66,7 @@ async def only_versions_block(cluster, *names):
 
     async def reached():
         reports = [await cluster.nodes[name].operations.report() for name in names]
-        return {one.code for each in reports for one in each.blockers} == {MemberCode.OLDER_VERSION}
+        return {one.code for each in reports for one in each.blockers} == {"older_version"}
 
     await cluster.until(reached)
 

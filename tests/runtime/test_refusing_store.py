@@ -16,8 +16,6 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.requests import Init
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
-from peerupgrade.core.reasons.node_reasons import NodeCode
 
 KEYS = Keys("default")
 PROTECTED = "enable-protected-configs yes"  # so that its directory can be taken away
@@ -108,7 +106,7 @@ async def blocked(node):
     async with asyncio.timeout(120):
         while True:
             report = await node.operations.report()
-            if NodeCode.STORE_REFUSES in {one.code for one in report.blockers}:
+            if "store_refuses" in {one.code for one in report.blockers}:
                 return report
             await asyncio.sleep(0.05)
 
@@ -136,10 +134,10 @@ async def test_it_is_a_reason_of_its_own(state, formed, raw, tmp_path, caplog):
             await begin(raw, tmp_path)
         await asyncio.sleep(1.0)  # long enough for a master to lose its lock
         report = await blocked(node)
-        (blocker,) = [one for one in report.blockers if one.code is NodeCode.STORE_REFUSES]
+        (blocker,) = [one for one in report.blockers if one.code == "store_refuses"]
         assert words in blocker.evidence
         assert remedy in blocker.remedy
-        misleading = {ClusterCode.FORMING, NodeCode.STORE_UNREACHABLE, NodeCode.NO_MASTER}
+        misleading = {"forming", "store_unreachable", "no_master"}
         assert misleading.isdisjoint(one.code for one in report.blockers)
         assert words in report.note
         (found,) = [one for one in await node.operations.doctor() if one.level == "error"]

@@ -16,7 +16,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons import node_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.member_reasons import callback_failed
+from peerupgrade.core.reasons.member_reasons import callback_failed, suspended
 from peerupgrade.core.refusals import (
     VERSION_RULES,
     replaced_message,
@@ -173,7 +173,7 @@ def local_blockers(
             remedy = (
                 remedy if refusal is None else "fix the store; the node then continues by itself"
             )
-            found.append(reasons.suspended(status.name, evidence, remedy, since_ms))
+            found.append(suspended(status.name, evidence, remedy, since_ms))
     return found
 
 

@@ -171,9 +171,10 @@ def _unhealthy(
     for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
-            found = reasons.unhealthy(
-                member, member.health, upgraded=member.id in upgraded, rollout=rollout
-            )
+            if member.id in upgraded:
+                found = reasons.unhealthy_after(member, member.health, rollout)
+            else:
+                found = reasons.unhealthy_before(member, member.health)
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_normal = _is_sampling(member.health) and _responds(member, unreachable)
             yield reasons.sampling(found) if is_normal and not has_paused else found

@@ -18,8 +18,13 @@ from peerupgrade.core.model.member import CONTRACTED, Member
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.codes import Blocker, Trait
-from peerupgrade.core.reasons.member_reasons import MemberCode, contracted_early
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode, may_need_action
+from peerupgrade.core.reasons.member_reasons import (
+    away,
+    contracted_early,
+    program_unhealthy,
+    suspended,
+)
+from peerupgrade.core.reasons.rollout_reasons import may_need_action, under_way
 from peerupgrade.core.rollout.members import names_in_turn, pending_names
 
 _PASSES_WITHIN_MS = 10_000
@@ -49,12 +54,12 @@ def find_blockers(
     known = set(shown)
 
     def is_handled(blocker: Blocker) -> bool:
-        if rollout.task and blocker.code is not MemberCode.AWAY:
+        if rollout.task and blocker.code is not away.code:
             return False  # a task installs nothing
         return blocker.code.has(Trait.IN_ROLLOUT) and blocker.subject in handled
 
     def is_covered(blocker: Blocker) -> bool:
-        if blocker.code is MemberCode.PROGRAM_UNHEALTHY:
+        if blocker.code is program_unhealthy.code:
             return blocker.subject in unhealthy or blocker.subject in handled
         # A freeze, for example, is known to both.
         return is_handled(blocker) or blocker.code.has(Trait.OF_ROLLOUT) or blocker in known
@@ -102,7 +107,7 @@ def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
     if all(blocker.in_progress for blocker in blockers):
         return list(blockers)
     return [
-        may_need_action(blocker) if blocker.code is RolloutCode.ROLLOUT else blocker
+        may_need_action(blocker) if blocker.code is under_way.code else blocker
         for blocker in blockers
     ]
 
@@ -119,5 +124,5 @@ def merge_blockers(
     """
     named = {(blocker.code, blocker.subject) for blocker in known}
     if is_in_turn:
-        own = [blocker for blocker in own if blocker.code is not MemberCode.SUSPENDED]
+        own = [blocker for blocker in own if blocker.code is not suspended.code]
     return [*known, *(blocker for blocker in own if (blocker.code, blocker.subject) not in named)]

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
 from peerupgrade.core.admission import WAITING_RULES, decide_admission
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
@@ -17,15 +16,19 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
+from peerupgrade.core.reasons import data_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker, Code
-from peerupgrade.core.reasons.data_reasons import DataCode
-from peerupgrade.core.reasons.member_reasons import MemberCode, unreachable
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
+from peerupgrade.core.reasons.member_reasons import (
+    lowest_supported,
+    older_version,
+    too_new,
+    unreachable,
+)
 from peerupgrade.core.refusals import version_message
 from peerupgrade.core.rollout.changes import with_rollout
 
 # Members with one of these blockers are not upgraded.
-_NO_TURN = (RolloutCode.MEMBER_DOWN, RolloutCode.UNHEALTHY_BEFORE)
+_NO_TURN = (rollout_reasons.member_down.code, rollout_reasons.unhealthy_before.code)
 
 
 class IntermediateVersion(Struct, frozen=True):
@@ -70,7 +73,7 @@ def refusal_blockers(
     too_old = rule in (Rule.INSTALLED_BELOW_ACTING, Rule.INSTALLED_BELOW_FLOOR)
     if rule in ("", *WAITING_RULES) or not (too_old or waits):
         return []
-    code = MemberCode.OLDER_VERSION if too_old else MemberCode.LOWEST_SUPPORTED
+    code = older_version.code if too_old else lowest_supported.code
     evidence, remedy = version_message(rule, record, f"a node with {version}", version, lowest)
     if intermediate is not None:
         oldest = intermediate.must_support
@@ -83,16 +86,6 @@ def refusal_blockers(
     return [Blocker(code, "", 0, evidence, remedy)]
 
 
-def nothing_to_do(version: Version, lacking: Collection[PlannedNode]) -> Blocker:
-    """Return the blocker for a plan without members to upgrade."""
-    evidence, remedy = f"every node has {version} or newer", "plan a newer version"
-    if lacking:
-        skipped = join_names([node.member.id for node in lacking])
-        evidence = f"every node that lacks {version} is skipped: {skipped}"
-        remedy = "skip fewer nodes"
-    return Blocker(RolloutCode.NOTHING_TO_DO, "", 0, evidence, remedy)
-
-
 def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iterator[Blocker]:
     """Yield what the node that plans sees itself: commands, gossip and rehearsals that fail."""
     yield from request.failing
@@ -100,7 +93,7 @@ def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iter
     for rehearsal in (one for one in request.rehearsals if one.failed):
         first = "".join(f": {one.key}: {one.error}" for one in rehearsal.failures[:1])
         yield Blocker(
-            DataCode.PARKED,
+            data_reasons.parked.code,
             rehearsal.collection,
             0,
             f"{rehearsal.failed} of {rehearsal.sampled} sampled records of {rehearsal.collection}"
@@ -111,9 +104,8 @@ def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iter
 
 def command_fails(node: str, problem: str, remedy: str) -> Blocker:
     """Return the blocker for a command that a node cannot run in its upgrade."""
-    return Blocker(
-        RolloutCode.STEP_FAILED, node, 0, f"the upgrade would fail on {node}: {problem}", remedy
-    )
+    evidence = f"the upgrade would fail on {node}: {problem}"
+    return Blocker(rollout_reasons.step_failed.code, node, 0, evidence, remedy)
 
 
 def plan_blockers(
@@ -127,7 +119,7 @@ def plan_blockers(
         if not _is_resolved_by_plan(snapshot, request.version, blocker)
     ]
     if rollout is not None and rollout.rollback:  # it also undrains members
-        today = [blocker for blocker in today if blocker.code is not RolloutCode.DRAINED]
+        today = [blocker for blocker in today if blocker.code is not rollout_reasons.drained.code]
     raising = raise_blockers(snapshot, snapshot.now_ms)
     for blocker in (*own, *today, *raising):
         found.setdefault((blocker.code, blocker.subject), blocker)
@@ -145,15 +137,15 @@ def plan_blockers(
     spent = [
         blocker
         for blocker in rollout_blockers
-        if blocker.code is RolloutCode.BUDGET_SPENT and not (found or more)
+        if blocker.code is rollout_reasons.budget_spent.code and not (found or more)
     ]
     return (*found.values(), *more, *spent)
 
 
 def _is_resolved_by_plan(snapshot: Snapshot, version: Version, blocker: Blocker) -> bool:
     """True if carrying out the plan removes the blocker."""
-    if blocker.code is MemberCode.OLDER_VERSION:
+    if blocker.code is older_version.code:
         return True  # the member is upgraded
     member = snapshot.members.get(blocker.subject)
     # The member is on standby until the cluster has that version.
-    return blocker.code is MemberCode.TOO_NEW and member is not None and member.lowest <= version
+    return blocker.code is too_new.code and member is not None and member.lowest <= version

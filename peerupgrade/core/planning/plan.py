@@ -26,6 +26,7 @@ from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import hold_ended
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.rollout_reasons import nothing_to_do
 from peerupgrade.core.rollout.commands import StartRollout, new_rollout
 
 ANY_VERSION = Version("0", "0")  # for an unknown lowest supported version
@@ -122,7 +123,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     own = blockers.refusal_blockers(record, version, supported, intermediate, waits=bool(order))
     own += blockers.visible_failures(request, nodes)
     if nodes and not (order or own):
-        own = [blockers.nothing_to_do(version, lacking)]
+        own = [nothing_to_do(version, [node.member.id for node in lacking])]
     upgraded = () if is_rollback else [node.member for node in order]
     return Plan(
         version=version,

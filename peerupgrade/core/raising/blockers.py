@@ -147,7 +147,7 @@ def _member_blockers(
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
         found.append(members.away(member))
     elif _must_acknowledge(record, member):
-        found.append(members.not_acknowledged(record, member))
+        found.append(members.unresponsive(record, member))
     if (
         target is not None
         and member.lowest > target > record.acting
@@ -303,7 +303,7 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     if record.acting is not None:
         return []
     if len(snapshot.members) < record.bootstrap_expect:
-        return [cluster.too_few_nodes(record, len(snapshot.members))]
+        return [cluster.forming(record, len(snapshot.members))]
     if now_ms < snapshot.quarantine_until_ms:
         return [cluster.empty_store(record, _quarantine_left_s(snapshot, now_ms))]
     formats, found = stored_formats(snapshot), partition_blockers(snapshot)

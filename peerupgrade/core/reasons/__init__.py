@@ -1,22 +1,26 @@
 """Reasons why an upgrade has not finished, each with its evidence and remedy.
 
-Each function creates one kind of reason. Which ones apply is decided elsewhere: for a raise in
-`raising/blockers`, for a rollout and for a single node in `explain`.
+Each kind of reason is one function with `@reason`; a plain function describes another case of such
+a kind. Which reasons apply is decided elsewhere: for a raise in `raising/blockers`, for a rollout
+and for a single node in `explain`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from typing import Any
 
-from peerupgrade.core.reasons.cluster_reasons import ClusterCode
-from peerupgrade.core.reasons.codes import Code
-from peerupgrade.core.reasons.data_reasons import DataCode
-from peerupgrade.core.reasons.member_reasons import MemberCode
-from peerupgrade.core.reasons.node_reasons import NodeCode
-from peerupgrade.core.reasons.rollout_reasons import RolloutCode
+from peerupgrade.core.reasons import (
+    cluster_reasons,
+    data_reasons,
+    member_reasons,
+    node_reasons,
+    rollout_reasons,
+)
+from peerupgrade.core.reasons.codes import Code, Reason
 
 
-def every_code() -> Iterator[Code]:
-    """Return all kinds of reasons, in the order of the reference."""
-    for kind in (MemberCode, ClusterCode, NodeCode, DataCode, RolloutCode):
-        yield from kind
+def every_code() -> dict[Code, Reason[..., Any]]:
+    """Return all kinds of reasons by their code, in the order of the reference."""
+    modules = (member_reasons, cluster_reasons, node_reasons, data_reasons, rollout_reasons)
+    names = (one for module in modules for one in vars(module).values())
+    return {one.code: one for one in names if isinstance(one, Reason)}

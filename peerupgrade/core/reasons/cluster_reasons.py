@@ -5,39 +5,16 @@ from __future__ import annotations
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.reasons.codes import Blocker, Code, Trait
+from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
 
-class ClusterCode(Code):
-    """Kinds of reasons about the cluster as a whole."""
-
-    HOLD = "hold", "An operator holds the acting version.", "`peerupgrade release`", Trait.EXPECTED
-    FROZEN = (
-        "frozen",
-        "Upgrades are frozen.",
-        "Wait, or `peerupgrade freeze remove`.",
-        Trait.EXPECTED,
-    )
-    FORMING = "forming", "A new cluster waits for its first nodes.", "Start them.", Trait.EXPECTED
-    NO_SERVING_MEMBER = (
-        "no_serving_member",
-        "No member can serve.",
-        "Start a node with the acting version.",
-    )
-    STORE_UNVERIFIED = (
-        "store_unverified",
-        "The store may have lost writes.",
-        "Wait for the quarantine to end.",
-        Trait.EXPECTED,
-    )
-
-
+@reason("`peerupgrade release`", Trait.EXPECTED)
 def hold(record: ClusterRecord) -> Blocker:
     """An operator holds the acting version."""
     held = record.hold
     assert held is not None
     return Blocker(
-        ClusterCode.HOLD,
+        hold.code,
         "",
         held.at_ms,
         f"{held.by} holds the acting version: {held.reason}",
@@ -45,10 +22,11 @@ def hold(record: ClusterRecord) -> Blocker:
     )
 
 
+@reason("Wait, or `peerupgrade freeze remove`.", Trait.EXPECTED)
 def frozen(freeze: Freeze) -> Blocker:
-    """No node is taken down, and the acting version does not rise."""
+    """Upgrades are frozen."""
     return Blocker(
-        ClusterCode.FROZEN,
+        frozen.code,
         "",
         freeze.begins_at_ms,
         f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}",
@@ -56,10 +34,11 @@ def frozen(freeze: Freeze) -> Blocker:
     )
 
 
+@reason("Start a node with the acting version.")
 def no_serving_member(record: ClusterRecord) -> Blocker:
-    """No member serves, but one must read the oldest data and convert it after a raise."""
+    """No member can serve."""
     return Blocker(
-        ClusterCode.NO_SERVING_MEMBER,
+        no_serving_member.code,
         "",
         record.raised_at_ms,
         f"no member serves, and shared data may be in the format of {record.data}",
@@ -69,15 +48,14 @@ def no_serving_member(record: ClusterRecord) -> Blocker:
 
 def no_record() -> Blocker:
     """The store does not know the cluster."""
-    return Blocker(
-        ClusterCode.FORMING, "", 0, "the store has no record of this cluster", "start a node"
-    )
+    return Blocker(forming.code, "", 0, "the store has no record of this cluster", "start a node")
 
 
-def too_few_nodes(record: ClusterRecord, present: int) -> Blocker:
-    """A new cluster waits for `bootstrap_expect` nodes."""
+@reason("Start them.", Trait.EXPECTED)
+def forming(record: ClusterRecord, present: int) -> Blocker:
+    """A new cluster waits for its first nodes."""
     return Blocker(
-        ClusterCode.FORMING,
+        forming.code,
         "",
         record.created_at_ms,
         f"{present} of {record.bootstrap_expect} nodes have joined",
@@ -88,7 +66,7 @@ def too_few_nodes(record: ClusterRecord, present: int) -> Blocker:
 def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
     """The store was empty: it may have lost an existing cluster."""
     return Blocker(
-        ClusterCode.FORMING,
+        forming.code,
         "",
         record.created_at_ms,
         "the store was empty; a node of an earlier cluster may still report its state",
@@ -96,10 +74,11 @@ def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
     )
 
 
+@reason("Wait for the quarantine to end.", Trait.EXPECTED)
 def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
     """The store may have lost writes (R16)."""
     return Blocker(
-        ClusterCode.STORE_UNVERIFIED,
+        store_unverified.code,
         "",
         snapshot.unverified_since_ms,
         "the store restarted, failed over or was wiped, and may have lost writes",

@@ -1,15 +1,20 @@
 """A reason, and the kinds of reasons.
 
-To add a kind, name it with its traits in a module of this package, write the function for its
-evidence and remedy below, and return it where it is decided.
+To add a kind, write its function with `@reason` in a module of this package, and call it where the
+reason is decided.
 """
 
 from __future__ import annotations
 
-from enum import Flag, StrEnum, auto
-from typing import Self
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Flag, auto
+from typing import Generic, ParamSpec, TypeVar
 
 from msgspec import Struct
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
 
 
 class Trait(Flag):
@@ -28,26 +33,47 @@ class Trait(Flag):
     EXPECTED = auto()  # part of what operators have asked for; no fault unless it is overdue
 
 
-class Code(StrEnum):
-    """Kind of a reason; API clients read it as `code`. Each module of this package has its kinds.
+class Code(str):
+    """Name of a kind of reason, with its traits; API clients read it as `code`."""
 
-    Meaning and remedy are for the reference. A `Blocker` says the same of one case.
-    """
-
-    meaning: str
-    remedy: str
+    __slots__ = ("traits",)
     traits: Trait
-
-    def __new__(cls, value: str, meaning: str, remedy: str, traits: Trait = Trait.NONE) -> Self:
-        """Create a kind. It compares equal to its text."""
-        code = str.__new__(cls, value)
-        code._value_ = value
-        code.meaning, code.remedy, code.traits = meaning, remedy, traits
-        return code
 
     def has(self, trait: Trait) -> bool:
         """True if this kind has the trait."""
         return trait in self.traits
+
+
+@dataclass(frozen=True)
+class Reason(Generic[_P, _R]):
+    """A kind of reason; see `reason`. Call it to describe one case."""
+
+    code: Code
+    remedy: str
+    describe: Callable[_P, _R]
+
+    def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        """Describe one case."""
+        return self.describe(*args, **kwargs)
+
+
+def reason(
+    remedy: str, traits: Trait = Trait.NONE, *, code: str = ""
+) -> Callable[[Callable[_P, _R]], Reason[_P, _R]]:
+    """Declare a kind of reason. The first line of the docstring is its meaning in the guide.
+
+    Args:
+        remedy: for the guide, in general. A `Blocker` has the remedy of its case.
+        traits: of all cases.
+        code: for API clients. Default: the name of the function.
+    """
+
+    def declare(describe: Callable[_P, _R]) -> Reason[_P, _R]:
+        name = Code(code or describe.__name__)
+        name.traits = traits
+        return Reason(name, remedy, describe)
+
+    return declare
 
 
 class Blocker(Struct, frozen=True):

@@ -13,54 +13,21 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Code, Trait
-
-
-class DataCode(Code):
-    """Kinds of reasons about shared data and hooks."""
-
-    CONVERTING = "converting", "Records are being converted.", "Wait.", Trait.IN_PROGRESS
-    PARKED = (
-        "parked",
-        "Records could not be converted.",
-        "`peerupgrade data retry`, `skip` or `delete`",
-    )
-    NO_CODEC = (
-        "no_codec",
-        "No member can convert a collection.",
-        "Start a program that has its formats.",
-    )
-    BEFORE_STEP = (
-        "before_step",
-        "A hook that must run before the raise is not finished.",
-        "Wait, or fix its error.",
-    )
-    MIGRATION = "migration", "A migration is not finished.", "Wait, or fix its error."
-    MOVING = "moving", "Records are moved to other partitions.", "Wait.", Trait.IN_PROGRESS
-    PARTITION = "partition", "A partition of the shared data does not answer.", "Start its server."
-    TOO_OLD = (
-        "too_old",
-        "A new cluster has found shared data that is too old for a member.",
-        "Install an older release there first.",
-    )
-    TOO_NEW = (
-        "data_too_new",
-        "A new cluster has found shared data that is too new for a member.",
-        "Install the newer release there.",
-    )
-
+from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
 _PARKED_SHOWN_MAX = 20
 _BAR_CHARS = 20
 
 
-def _converting(record: ClusterRecord, subject: str, evidence: str, remedy: str) -> Blocker:
-    return Blocker(DataCode.CONVERTING, subject, record.raised_at_ms, evidence, remedy)
+@reason("Wait.", Trait.IN_PROGRESS)
+def converting(record: ClusterRecord, subject: str, evidence: str, remedy: str) -> Blocker:
+    """Records are being converted."""
+    return Blocker(converting.code, subject, record.raised_at_ms, evidence, remedy)
 
 
 def data_version_pending(record: ClusterRecord) -> Blocker:
     """Every record is converted, and the data version has not risen yet."""
-    return _converting(
+    return converting(
         record,
         "",
         f"shared data is in the format of {record.data} or newer, not yet of {record.acting}",
@@ -68,8 +35,9 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
     )
 
 
+@reason("Start its server.", code="partition")
 def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
-    """Some partitions could not be read under the current record.
+    """A partition of the shared data does not answer.
 
     Args:
         first: of a series, which usually is on one server.
@@ -80,7 +48,7 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
     what = f"partition {first}" if is_one else f"partitions {first} to {last}"
     begin, end = (at * CLUSTER_SLOTS // partitions for at in (first, last + 1))
     return Blocker(
-        DataCode.PARTITION,
+        partitions_missing.code,
         str(first) if is_one else f"{first}-{last}",
         0,
         f"{what} of the shared data (slots {begin} to {end - 1} of a Redis Cluster) cannot be used:"
@@ -89,13 +57,17 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
     )
 
 
+@reason("Wait.", Trait.IN_PROGRESS, code="moving")
 def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Blocker:
-    """Records are being moved; `unmoved`: how many are left, by part of the old layout."""
+    """Records are moved to other partitions.
+
+    `unmoved`: how many are left, by part of the old layout.
+    """
     left = (
         "an old partition does not answer" if unmoved is None else f"{sum(unmoved.values())} left"
     )
     return Blocker(
-        DataCode.MOVING,
+        being_moved.code,
         "",
         change.at_ms,
         f"records are moved from {change.before} to {change.to} partitions: {left}",
@@ -103,10 +75,11 @@ def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Block
     )
 
 
+@reason("Install an older release there first.")
 def too_old(name: str, lowest: Version, found: Version) -> Blocker:
-    """A new cluster has found records that a member cannot read."""
+    """A new cluster has found shared data that is too old for a member."""
     return Blocker(
-        DataCode.TOO_OLD,
+        too_old.code,
         name,
         0,
         f"{name} supports {lowest} and newer, and there is shared data in the format of {found}",
@@ -114,10 +87,11 @@ def too_old(name: str, lowest: Version, found: Version) -> Blocker:
     )
 
 
+@reason("Install the newer release there.", code="data_too_new")
 def too_new(name: str, installed: Version, found: Version) -> Blocker:
-    """A new cluster has found records that a member does not know yet."""
+    """A new cluster has found shared data that is too new for a member."""
     return Blocker(
-        DataCode.TOO_NEW,
+        too_new.code,
         name,
         0,
         f"{name} has {installed}, and there is shared data in the format of {found}",
@@ -134,13 +108,13 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
     if record.pause is not None:
         evidence += f"; paused by {record.pause.by}: {record.pause.reason}"
         remedy = "peerupgrade data resume"
-    return _converting(record, collection.collection, evidence, remedy)
+    return converting(record, collection.collection, evidence, remedy)
 
 
 def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
     """A collection seems converted, and the final scan has not confirmed it yet."""
     evidence = f"{collection.collection}: {_progress_text(collection)}, a final scan is running"
-    return _converting(record, collection.collection, evidence, "wait: it takes a moment")
+    return converting(record, collection.collection, evidence, "wait: it takes a moment")
 
 
 def _progress_text(collection: CollectionProgress) -> str:
@@ -155,10 +129,11 @@ def _bar(share: float) -> str:
     return f"[{'#' * done}{'.' * (_BAR_CHARS - done)}]"
 
 
+@reason("Start a program that has its formats.")
 def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
-    """No member knows the format that the records need."""
+    """No member can convert a collection."""
     return Blocker(
-        DataCode.NO_CODEC,
+        no_codec.code,
         collection.collection,
         record.raised_at_ms,
         f"{collection.collection} has {collection.total} records, and no member knows their format"
@@ -168,12 +143,16 @@ def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
     )
 
 
+@reason("`peerupgrade data retry`, `skip` or `delete`")
 def parked(collection: CollectionProgress) -> list[Blocker]:
-    """Records that cannot be converted; the first ones each, the rest as a number."""
+    """Records could not be converted.
+
+    The first ones get a blocker each, the rest share one.
+    """
     name, records = collection.collection, sorted(collection.view.parked.items())
     found = [
         Blocker(
-            DataCode.PARKED,
+            parked.code,
             f"{name}/{key}",
             record.at_ms,
             f"record {key!r} of {name} cannot be converted from format {record.format}:"
@@ -185,7 +164,7 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
     if rest := records[_PARKED_SHOWN_MAX:]:
         evidence = f"{len(rest)} more records of {name} cannot be converted"
         action = f"fix the codec, then: peerupgrade data retry {name}"
-        found.append(Blocker(DataCode.PARKED, name, records[0][1].at_ms, evidence, action))
+        found.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, action))
     return found
 
 
@@ -197,9 +176,9 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
         record: the cluster record.
         able: names of the members that can run it.
     """
-    state, code, kind = hook.state, DataCode.MIGRATION, "migration"
+    state, code, kind = hook.state, migration.code, "migration"
     if state.phase == StepPhase.BEFORE:
-        code, kind = DataCode.BEFORE_STEP, "hook"
+        code, kind = before_step.code, "hook"
     evidence = f"{kind} {state.name!r} for {state.version}"
     remedy = _runners_text(able, state.version)
     if record.master in able:
@@ -225,11 +204,23 @@ def hooks_not_begun(
     phase: StepPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
     """No hook of a version has begun; `able`: names of the members that can run them."""
-    code, evidence = DataCode.MIGRATION, f"the migrations of {version} have not begun"
-    if phase is StepPhase.BEFORE:
-        code, evidence = DataCode.BEFORE_STEP, f"the hooks before {version} have not begun"
+    kind = before_step if phase is StepPhase.BEFORE else migration
     action = _runners_text(able, version)
-    return Blocker(code, str(version), record.floor_at_ms, evidence, action, is_passing=bool(able))
+    return kind(version, record.floor_at_ms, action, is_passing=bool(able))
+
+
+@reason("Wait, or fix its error.")
+def before_step(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
+    """A hook that must run before the raise is not finished."""
+    evidence = f"the hooks before {version} have not begun"
+    return Blocker(before_step.code, str(version), since_ms, evidence, action, is_passing)
+
+
+@reason("Wait, or fix its error.")
+def migration(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
+    """A migration is not finished."""
+    evidence = f"the migrations of {version} have not begun"
+    return Blocker(migration.code, str(version), since_ms, evidence, action, is_passing)
 
 
 def _runners_text(able: Collection[str], version: Version) -> str:

@@ -14,90 +14,7 @@ from peerupgrade.core.model.member import (
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Code, Trait
-
-
-class MemberCode(Code):
-    """Kinds of reasons about one member."""
-
-    OLDER_VERSION = (
-        "older_version",
-        "A member still has an older release.",
-        "Upgrade it, or exclude it.",
-        Trait.MEMBER | Trait.IN_ROLLOUT | Trait.EXPECTED,
-    )
-    SUSPENDED = (
-        "suspended",
-        "The node has suspended itself.",
-        "Follow its own reason: `peerupgrade why --node NAME`.",
-        Trait.IN_ROLLOUT | Trait.PASSING,
-    )
-    TOO_NEW = (
-        "too_new",
-        "The installed version cannot work at the acting version.",
-        "Install the version that comes in between.",
-        Trait.MEMBER,
-    )
-    LOWEST_SUPPORTED = (
-        "lowest_supported",
-        "A member does not support the version that the cluster would rise to.",
-        "Upgrade that member.",
-        Trait.MEMBER,
-    )
-    AWAY = (
-        "away",
-        "A member has reported that it does not serve.",
-        "Start it again.",
-        Trait.MEMBER | Trait.AWAITS_REPORT | Trait.IN_ROLLOUT | Trait.PASSING,
-    )
-    UNRESPONSIVE = (
-        "unresponsive",
-        "A member has not acknowledged the new admission floor.",
-        "Restart it, or exclude it.",
-        Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
-    )
-    NOT_CONFIRMED = (
-        "not_confirmed",
-        "A member does not operate at the acting version yet.",
-        "Wait; restart it if this lasts.",
-        Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
-    )
-    CALLBACK_FAILED = (
-        "callback_failed",
-        "A callback of a member failed, so it could not switch.",
-        "Fix the callback; it is tried again.",
-        Trait.MEMBER | Trait.AWAITS_REPORT,
-    )
-    STILL_RUNNING = (
-        "still_running",
-        "An operation that began at the previous version has not ended.",
-        "Wait for its end; name requests that last long in `unguarded`.",
-        Trait.MEMBER | Trait.AWAITS_REPORT | Trait.PASSING,
-    )
-    CONTRACTED_EARLY = (
-        "contracted_early",
-        "A contraction of a database was run by hand, before the cluster was ready for it.",
-        "Upgrade the remaining nodes, or undo the revision.",
-        Trait.MEMBER,
-    )
-    NOT_WITHDRAWN = (
-        "not_withdrawn",
-        "A member may still show the provisional behaviour of a version that was taken back.",
-        "Wait; restart it if this lasts.",
-        Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
-    )
-    NOT_ATTACHED = (
-        "not_attached",
-        "A member has not compared its state with a store that lost writes.",
-        "Restart it, or exclude it.",
-        Trait.MEMBER | Trait.UNRESPONSIVE,
-    )
-    PROGRAM_UNHEALTHY = (
-        "program_unhealthy",
-        "The program of a member does not run, or is not healthy.",
-        "Read the output that is shown; install a working release.",
-        Trait.MEMBER | Trait.AWAITS_REPORT | Trait.PASSING,
-    )
+from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
 
 def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
@@ -106,6 +23,7 @@ def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
     return Blocker(code, name, since_ms, evidence, f"start {name} again", may_be_gone=True)
 
 
+@reason("Upgrade it, or exclude it.", Trait.MEMBER | Trait.IN_ROLLOUT | Trait.EXPECTED)
 def older_version(
     member: Member,
     highest: Version,
@@ -114,7 +32,7 @@ def older_version(
     *,
     was_downgraded: bool = False,
 ) -> Blocker:
-    """An older version is installed than elsewhere.
+    """A member still has an older release.
 
     After a rollback, that is intended; `not_rolled_back` names the members that it has left out. It
     is also intended after a downgrade, which has not reached the other members.
@@ -131,7 +49,7 @@ def older_version(
             f" peerupgrade upgrade start {highest}"
         )
     return Blocker(
-        MemberCode.OLDER_VERSION,
+        older_version.code,
         member.id,
         since_ms,
         f"{member.id} has {member.installed} installed, the newest version is {highest}",
@@ -140,10 +58,16 @@ def older_version(
     )
 
 
+@reason("Follow its own reason: `peerupgrade why --node NAME`.", Trait.IN_ROLLOUT | Trait.PASSING)
+def suspended(name: str, evidence: str, remedy: str, since_ms: int) -> Blocker:
+    """The node has suspended itself."""
+    return Blocker(suspended.code, name, since_ms, evidence, remedy)
+
+
 def below_acting(record: ClusterRecord, member: Member) -> Blocker:
     """A version below the acting version is installed, so the member cannot operate."""
     return Blocker(
-        MemberCode.SUSPENDED,
+        suspended.code,
         member.id,
         member.changed_at_ms,
         f"{member.id} does not operate: it has {member.installed} installed, and the cluster acts"
@@ -153,12 +77,13 @@ def below_acting(record: ClusterRecord, member: Member) -> Blocker:
     )
 
 
+@reason("Install the version that comes in between.", Trait.MEMBER)
 def too_new(record: ClusterRecord, member: Member) -> Blocker:
-    """The installed software no longer supports the cluster's versions."""
+    """The installed version cannot work at the acting version."""
     assert record.acting is not None
     oldest = min(record.acting, record.data or record.acting)
     return Blocker(
-        MemberCode.TOO_NEW,
+        too_new.code,
         member.id,
         member.changed_at_ms,
         f"{member.id} supports {member.lowest} and newer; the cluster acts at {record.acting} and"
@@ -167,10 +92,11 @@ def too_new(record: ClusterRecord, member: Member) -> Blocker:
     )
 
 
+@reason("Upgrade that member.", Trait.MEMBER)
 def lowest_supported(member: Member, target: Version) -> Blocker:
-    """The member does not support the next acting version."""
+    """A member does not support the version that the cluster would rise to."""
     return Blocker(
-        MemberCode.LOWEST_SUPPORTED,
+        lowest_supported.code,
         member.id,
         member.changed_at_ms,
         f"{member.id} supports {member.lowest} and newer, the next version is {target}",
@@ -178,41 +104,54 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
     )
 
 
+@reason("Start it again.", Trait.MEMBER | Trait.AWAITS_REPORT | Trait.IN_ROLLOUT | Trait.PASSING)
 def away(member: Member) -> Blocker:
-    """The member does not serve at present (R19, R26)."""
+    """A member has reported that it does not serve (R19, R26)."""
     predicate = "is away: it is a member that does not serve"
-    return _missing(MemberCode.AWAY, member.id, member.changed_at_ms, predicate)
+    return _missing(away.code, member.id, member.changed_at_ms, predicate)
 
 
-def not_acknowledged(record: ClusterRecord, member: Member) -> Blocker:
-    """The member has not acknowledged the next acting version (R19)."""
+@reason(
+    "Restart it, or exclude it.",
+    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
+)
+def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
+    """A member has not acknowledged the new admission floor (R19)."""
     predicate = f"has not acknowledged that {record.floor} is next"
-    return _missing(MemberCode.UNRESPONSIVE, member.id, record.floor_at_ms, predicate)
+    return _missing(unresponsive.code, member.id, record.floor_at_ms, predicate)
 
 
 def not_informed(change: Repartition, member: Member) -> Blocker:
     """The member has not acknowledged that the shared data gets other partitions (R39)."""
     predicate = f"has not acknowledged that the shared data gets {change.to} partitions"
-    return _missing(MemberCode.UNRESPONSIVE, member.id, change.at_ms, predicate)
+    return _missing(unresponsive.code, member.id, change.at_ms, predicate)
 
 
+@reason(
+    "Wait; restart it if this lasts.",
+    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
+)
 def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
-    """The member has not confirmed the end of a probation (R37)."""
+    """A member may still show the provisional behaviour of a version that was taken back (R37)."""
     predicate = f"has not confirmed that the provisional behaviour of {record.floor} is over"
-    return _missing(MemberCode.NOT_WITHDRAWN, member.id, 0, predicate)  # the time is not recorded
+    return _missing(not_withdrawn.code, member.id, 0, predicate)  # the time is not recorded
 
 
 def unreachable(name: str, since_ms: int) -> Blocker:
     """Gossip does not reach the member."""
-    return _missing(MemberCode.UNRESPONSIVE, name, since_ms, "is unreachable")
+    return _missing(unresponsive.code, name, since_ms, "is unreachable")
 
 
+@reason(
+    "Wait; restart it if this lasts.",
+    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
+)
 def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
-    """The member has not switched to the acting version (R13)."""
+    """A member does not operate at the acting version yet (R13)."""
     # A node that returns from its upgrade without a restart is admitted again, but does not join.
     admitted_ms = member.changed_at_ms if member.operating is None else member.joined_at_ms
     return Blocker(
-        MemberCode.NOT_CONFIRMED,
+        not_confirmed.code,
         member.id,
         max(record.raised_at_ms, admitted_ms),
         f"{member.id} has not confirmed that it operates at {record.acting}",
@@ -221,11 +160,15 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
     )
 
 
+@reason(
+    "Wait for its end; name requests that last long in `unguarded`.",
+    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.PASSING,
+)
 def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Blocker:
-    """A guarded operation keeps the member from confirming the acting version (R15)."""
+    """An operation that began at the previous version has not ended (R15)."""
     operation = member.failure.removeprefix(STILL_RUNNING)
     return Blocker(
-        MemberCode.STILL_RUNNING,
+        still_running.code,
         member.id,
         since_ms,
         f"{operation}, holds back the switch to {record.acting}",
@@ -234,11 +177,12 @@ def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Block
     )
 
 
+@reason("Upgrade the remaining nodes, or undo the revision.", Trait.MEMBER)
 def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
-    """A contraction was run while the cluster still needs what it removes."""
+    """A contraction of a database was run by hand, before the cluster was ready for it."""
     revision = member.failure.removeprefix(CONTRACTED)
     return Blocker(
-        MemberCode.CONTRACTED_EARLY,
+        contracted_early.code,
         member.id,
         0,
         f"the contraction {revision} was applied before its time: the cluster acts at"
@@ -247,10 +191,11 @@ def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
     )
 
 
+@reason("Fix the callback; it is tried again.", Trait.MEMBER | Trait.AWAITS_REPORT)
 def callback_failed(name: str, acting: Version | None, failure: str, since_ms: int) -> Blocker:
-    """The program's callback failed, so the node keeps its previous version."""
+    """A callback of a member failed, so it could not switch."""
     return Blocker(
-        MemberCode.CALLBACK_FAILED,
+        callback_failed.code,
         name,
         since_ms,
         f"{name} could not switch to {acting}: {failure}",
@@ -258,20 +203,25 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
     )
 
 
+@reason("Restart it, or exclude it.", Trait.MEMBER | Trait.UNRESPONSIVE)
 def not_attached(member: Member, since_ms: int) -> Blocker:
-    """The member has not reported its persisted state to an unverified store (R16)."""
+    """A member has not compared its state with a store that lost writes (R16)."""
     predicate = "has not reported its persisted state since the store changed"
-    return _missing(MemberCode.NOT_ATTACHED, member.id, since_ms, predicate)
+    return _missing(not_attached.code, member.id, since_ms, predicate)
 
 
+@reason(
+    "Read the output that is shown; install a working release.",
+    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.PASSING,
+)
 def program_unhealthy(member: Member) -> Blocker:
-    """The installed version does not run, or not for long enough yet (R33)."""
+    """The program of a member does not run, or is not healthy (R33)."""
     assert member.health is not None
     remedy = f"fix the program or its release on {member.id}: its agent starts it again by itself"
     if member.health.state is HealthState.UNKNOWN:
         remedy = f"wait: a program counts as healthy after it has run for a while; or {remedy}"
     return Blocker(
-        MemberCode.PROGRAM_UNHEALTHY,
+        program_unhealthy.code,
         member.id,
         member.health_since_ms or member.changed_at_ms,
         f"the program of {member.id} {health_text(member.health)}",

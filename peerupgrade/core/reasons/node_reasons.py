@@ -5,36 +5,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peerupgrade.core.messages.replies import Failed
-from peerupgrade.core.reasons.codes import Blocker, Code
-from peerupgrade.core.reasons.member_reasons import MemberCode
+from peerupgrade.core.reasons.codes import Blocker, reason
 
 
-class NodeCode(Code):
-    """Kinds of reasons about one node and its store."""
-
-    NO_MASTER = "no_master", "No node holds the lock.", "Check the store and the lock servers."
-    STORE_UNREACHABLE = (
-        "store_unreachable",
-        "The store does not answer.",
-        "Start it; check the network.",
-    )
-    STORE_REFUSES = (
-        "store_refuses",
-        "The store answers but refuses writes, for example because it is full.",
-        "Follow the server's message.",
-    )
-
-
+@reason("Follow the server's message.")
 def store_refuses(name: str, refusal: Failed, since_ms: int) -> Blocker:
-    """The store answers and refuses, for example because it is full."""
+    """The store answers but refuses writes, for example because it is full."""
     remedy = refusal.hint or "check the store's log"
-    return Blocker(NodeCode.STORE_REFUSES, name, since_ms, refusal.reason, remedy)
+    return Blocker(store_refuses.code, name, since_ms, refusal.reason, remedy)
 
 
+@reason("Start it; check the network.")
 def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
-    """The store does not answer this node."""
+    """The store does not answer."""
     return Blocker(
-        NodeCode.STORE_UNREACHABLE,
+        store_unreachable.code,
         name,
         since_ms,
         f"the store does not answer {name}: {failure or 'no answer'}",
@@ -42,11 +27,12 @@ def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
     )
 
 
+@reason("Check the store and the lock servers.")
 def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocker:
-    """This node has received no heartbeat of a master for a while."""
+    """No node holds the lock."""
     duration = f" for {heartbeat_age_s:.0f} s" if heartbeat_age_s else ""
     return Blocker(
-        NodeCode.NO_MASTER,
+        no_master.code,
         "",
         since_ms,
         f"{name} has received no heartbeat of a master{duration}",
@@ -61,14 +47,9 @@ def no_quorum(name: str, locks: Sequence[Failed], since_ms: int) -> Blocker:
     refused = dict.fromkeys(lock.hint for lock in locks if lock.refused)
     remedy = "; ".join(refused) or "start the lock servers that are down"
     return Blocker(
-        NodeCode.NO_MASTER,
+        no_master.code,
         name,
         since_ms,
         f"{evidence}: {reasons}" if reasons else evidence,
         f"{remedy}; peerupgrade doctor checks each of them",
     )
-
-
-def suspended(name: str, evidence: str, remedy: str, since_ms: int) -> Blocker:
-    """This node does not operate."""
-    return Blocker(MemberCode.SUSPENDED, name, since_ms, evidence, remedy)

@@ -19,118 +19,18 @@ from peerupgrade.core.model.member import Health, HealthState, Member, Slot, hea
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.reasons.codes import Blocker, Code, Trait
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
 _WAIT = "no action needed"
 
 
-class RolloutCode(Code):
-    """Kinds of reasons of a rollout."""
-
-    ROLLOUT = "rollout", "A rollout is in progress.", "Wait.", Trait.IN_PROGRESS
-    ROLLBACK = "rollback", "Nodes return to their previous version.", "Wait.", Trait.IN_PROGRESS
-    ROLLOUT_PAUSED = (
-        "rollout_paused",
-        "The rollout is paused.",
-        "`peerupgrade upgrade resume`",
-        Trait.OF_ROLLOUT,
-    )
-    PREPARING = (
-        "preparing",
-        "Nodes prepare the version while they serve.",
-        "Wait.",
-        Trait.IN_PROGRESS,
-    )
-    TURN_NOT_BEGUN = (
-        "turn_not_begun",
-        "A node has not started its upgrade.",
-        "Check its agent.",
-        Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
-    )
-    STEP_RUNS = (
-        "step_runs",
-        "A step is running on a node.",
-        "Wait.",
-        Trait.MEMBER | Trait.IN_PROGRESS,
-    )
-    STEP_MANUAL = (
-        "step_manual",
-        "A step waits for an operator.",
-        "Do it, then send SIGHUP to the agent.",
-        Trait.STOPPED_STEP,
-    )
-    STEP_FAILED = (
-        "step_failed",
-        "A step failed.",
-        "Fix the cause, then `peerupgrade upgrade retry NODE`.",
-        Trait.STOPPED_STEP,
-    )
-    STEP_UNKNOWN = (
-        "step_unknown",
-        "A step was interrupted, and its result is unknown.",
-        "Check, then `retry` or `skip`.",
-        Trait.STOPPED_STEP,
-    )
-    DRAINED = (
-        "drained",
-        "A node is still drained after its upgrade.",
-        "Make its program healthy.",
-        Trait.MEMBER,
-    )
-    MEMBER_DOWN = (
-        "member_down",
-        "A member is down, and the budget is used up.",
-        "Start it.",
-        Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
-    )
-    UNHEALTHY_BEFORE = (
-        "unhealthy_before",
-        "A program was unhealthy before its upgrade.",
-        "Wait: it is upgraded next. Or skip the node.",
-        Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING,
-    )
-    UNHEALTHY_AFTER = (
-        "unhealthy_after",
-        "A program became unhealthy after its upgrade.",
-        "Roll back, or fix it and resume.",
-        Trait.MEMBER | Trait.UNRESPONSIVE | Trait.UNHEALTHY | Trait.PASSING,
-    )
-    SOAKING = "soaking", "An upgraded node must run for a while.", "Wait.", Trait.IN_PROGRESS
-    STAGE = (
-        "stage",
-        "Upgraded nodes must run for a while before the next stage.",
-        "Wait.",
-        Trait.EXPECTED,
-    )
-    WINDOW_CLOSED = (
-        "window_closed",
-        "Nodes may not be taken down now.",
-        "Wait for the window, or change it.",
-        Trait.EXPECTED,
-    )
-    BAKING = (
-        "baking",
-        "All nodes must run the new version for a while.",
-        "Wait, or `upgrade change --bake 0s`.",
-        Trait.OF_ROLLOUT | Trait.IN_PROGRESS,
-    )
-    PROBATION = (
-        "probation",
-        "The new version behaves provisionally before the acting version rises.",
-        "Wait, or take it back with `upgrade pause`.",
-        Trait.OF_ROLLOUT | Trait.IN_PROGRESS,
-    )
-    BUDGET_SPENT = (
-        "budget_spent",
-        "Other nodes are down or have the slots.",
-        "Wait, or return a forgotten slot: `peerupgrade slot return NODE --unused`.",
-        Trait.EXPECTED,
-    )
-    NOTHING_TO_DO = "nothing_to_do", "Every node already has this version.", "Nothing."
-
-
+@reason("Wait.", Trait.IN_PROGRESS, code="rollout")
 def under_way(rollout: Rollout, left: Sequence[str]) -> Blocker:
-    """A rollout is running; `left`: the members it still has to upgrade or roll back."""
+    """A rollout is in progress.
+
+    `left`: the members it still has to upgrade or roll back.
+    """
     state, remedy = "is running", how_to_end(rollout)
     if rollout.aborted:
         state = "ends after the node upgrades that have begun"
@@ -143,7 +43,7 @@ def under_way(rollout: Rollout, left: Sequence[str]) -> Blocker:
                 "remove the reason; or roll back all nodes: peerupgrade upgrade abort --rollback"
             )
     return Blocker(
-        RolloutCode.ROLLOUT,
+        under_way.code,
         "",
         rollout.started_at_ms,
         f"{rollout.title} {state}; nodes left: {join_names(left) or 'none'}",
@@ -178,36 +78,43 @@ def raise_held(record: ClusterRecord) -> Blocker:
     rollout = record.rollout
     assert rollout is not None
     strategy, version = rollout.strategy, rollout.version
-    if rollout.rollback or rollout.downgrade:
-        code, action = RolloutCode.ROLLBACK, how_to_end(rollout)
-        how = "is being rolled back" if rollout.rollback else "is in progress"
-        evidence = f"{rollout.title} {how}; the acting version is held until then"
-    elif rollout.rolling_back:
-        code = RolloutCode.ROLLBACK
-        action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
-        evidence = (
-            f"{join_names(rollout.rolling_back)}: rolled back to the previous version; the acting"
-            " version is held until the rollout ends"
-        )
-    elif rollout.pause is not None:
+    if rollout.rollback or rollout.downgrade or rollout.rolling_back:
+        return rollback(rollout)
+    if rollout.pause is not None:
         return paused(rollout.pause)
-    elif strategy.canary:
-        code = RolloutCode.ROLLOUT_PAUSED
+    if strategy.canary:
+        code = paused.code
         action = "wait until it pauses; or: peerupgrade upgrade change --canary 0"
         evidence = (
             f"the rollout pauses once {strategy.canary} nodes, or all, have {version}; the acting"
             " version is held until it is resumed"
         )
     elif strategy.bake_ms:
-        code, action = RolloutCode.BAKING, "wait; or: peerupgrade upgrade change --bake 0s"
+        code, action = baking.code, "wait; or: peerupgrade upgrade change --bake 0s"
         evidence = _bake_text(rollout)
     else:
-        code, action = RolloutCode.PROBATION, "wait; or: peerupgrade upgrade change --probation 0s"
+        code, action = on_probation.code, "wait; or: peerupgrade upgrade change --probation 0s"
         evidence = (
             f"once all nodes have {version}, its provisional behaviour is on for"
             f" {strategy.probation_ms / 1000:g} s before the acting version rises"
         )
     return Blocker(code, "", rollout.started_at_ms, evidence, action)
+
+
+@reason("Wait.", Trait.IN_PROGRESS)
+def rollback(rollout: Rollout) -> Blocker:
+    """Nodes return to their previous version."""
+    if rollout.rollback or rollout.downgrade:
+        action = how_to_end(rollout)
+        how = "is being rolled back" if rollout.rollback else "is in progress"
+        evidence = f"{rollout.title} {how}; the acting version is held until then"
+    else:
+        action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
+        evidence = (
+            f"{join_names(rollout.rolling_back)}: rolled back to the previous version; the acting"
+            " version is held until the rollout ends"
+        )
+    return Blocker(rollback.code, "", rollout.started_at_ms, evidence, action)
 
 
 def _bake_text(rollout: Rollout) -> str:
@@ -217,11 +124,15 @@ def _bake_text(rollout: Rollout) -> str:
     )
 
 
+@reason("`peerupgrade upgrade resume`", Trait.OF_ROLLOUT, code="rollout_paused")
 def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
-    """The rollout is paused; `recovered`: the member that caused it is healthy again."""
+    """The rollout is paused.
+
+    `recovered`: the member that caused it is healthy again.
+    """
     now = f"; {pause.by} is healthy again" if recovered else ""
     return Blocker(
-        RolloutCode.ROLLOUT_PAUSED,
+        paused.code,
         "",
         pause.at_ms,
         f"{pause.by} paused the rollout: {pause.reason}{now}",
@@ -229,10 +140,14 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
     )
 
 
+@reason("Wait.", Trait.IN_PROGRESS)
 def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
-    """Members prepare the version; `left`: how many still have to."""
+    """Nodes prepare the version while they serve.
+
+    `left`: how many still have to.
+    """
     return Blocker(
-        RolloutCode.PREPARING,
+        preparing.code,
         "",
         min(turn.at_ms for turn in rollout.preparing),
         f"{rollout.version} is being prepared on {join_names(names)}, and no node is taken down"
@@ -241,11 +156,15 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     )
 
 
+@reason("Check its agent.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
 def turn_not_begun(turn: Turn, *, responds: bool) -> Blocker:
-    """A member has not begun its upgrade; `responds`: it is reachable, and was asked just now."""
+    """A node has not started its upgrade.
+
+    `responds`: it is reachable, and was asked just now.
+    """
     name, action = turn.node, _WAIT if responds else f"start {turn.node} again"
     return Blocker(
-        RolloutCode.TURN_NOT_BEGUN,
+        turn_not_begun.code,
         name,
         turn.at_ms,
         f"{name} is next, and has not begun",
@@ -273,23 +192,28 @@ def turn_step(
         and member.health.state is not HealthState.HEALTHY
     ):
         return _not_healthy_yet(member, member.health, progress)
-    code, evidence, action = _step_text(turn.node, progress, stopped=stopped, responds=responds)
-    health = member.health
+    if stopped:
+        kind = step_failed if progress.state is TurnState.FAILED else step_unknown
+        found = kind(member, progress)
+    elif progress.state is TurnState.WAITING:
+        found = step_manual(member, progress)
+    else:
+        found = step_runs(member, progress, responds=responds)
+    evidence, health = found.evidence, member.health
     is_told = health is None or (health.note and health.note in progress.note)
     if stopped and progress.step is TurnStep.RETURN and health is not None and not is_told:
         evidence += f"; by the newest probe it {health_text(health)}"
     if progress.is_abandoned(turn):
         returns = f"gets {progress.before} back" if turn.restores else "returns with what it has"
         evidence += f"; this upgrade was abandoned, and the node {returns}"
-    gone = code is RolloutCode.STEP_MANUAL or (code is RolloutCode.STEP_RUNS and not responds)
-    return Blocker(code, turn.node, member.changed_at_ms, evidence, action, may_be_gone=gone)
+    return replace(found, evidence=evidence)
 
 
 def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> Blocker:
     """The node waits for its program, which may be slow to start, or broken."""
-    name, code, remedy = member.id, RolloutCode.STEP_RUNS, f"{_WAIT} if it starts slowly"
+    name, code, remedy = member.id, step_runs.code, f"{_WAIT} if it starts slowly"
     if health.state is HealthState.UNHEALTHY:
-        code, remedy = RolloutCode.UNHEALTHY_AFTER, f"see: peerupgrade upgrade logs {name}"
+        code, remedy = unhealthy_after.code, f"see: peerupgrade upgrade logs {name}"
     return Blocker(
         code,
         name,
@@ -309,58 +233,71 @@ def _or_end(progress: TurnProgress) -> str:
     return "; or roll back all nodes: peerupgrade upgrade abort --rollback"
 
 
-def _step_text(
-    name: str, progress: TurnProgress, *, stopped: bool, responds: bool
-) -> tuple[Code, str, str]:
-    note = f": {progress.note}" if progress.note else ""
-    decide = f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
-    if stopped and progress.state is TurnState.FAILED:
-        if progress.step is TurnStep.PREPARE:
-            decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
-        return (
-            RolloutCode.STEP_FAILED,
-            f"{progress.step} failed on {name}{note}",
-            f"fix what it reports, then: {decide}",
-        )
-    if stopped:
-        return (
-            RolloutCode.STEP_UNKNOWN,
-            f"{progress.step} was interrupted on {name}, and its result is unknown{note}",
-            f"check {name}; then repeat the step or leave the node out: {decide}",
-        )
-    if progress.state is TurnState.WAITING and progress.task:
-        return (
-            RolloutCode.STEP_MANUAL,
-            f"{name} is drained and waits for an operator: its program is to be restarted",
-            f"restart the program of {name}, and then its agent, if it has one; or: peerupgrade"
-            f" upgrade skip {name}",
-        )
-    if progress.state is TurnState.WAITING:
-        return (
-            RolloutCode.STEP_MANUAL,
-            f"{name} is drained and waits for an operator: it has {progress.before}, and"
-            f" {progress.version} is to be installed",
-            f"install {progress.version} on {name}, start its program again and send its agent"
-            f" SIGHUP; or: peerupgrade upgrade skip {name}",
-        )
-    what = f"from {progress.before} to {progress.version}"
+def _note(progress: TurnProgress) -> str:
+    return f": {progress.note}" if progress.note else ""
+
+
+def _decide(name: str, progress: TurnProgress) -> str:
+    return f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
+
+
+@reason("Wait.", Trait.MEMBER | Trait.IN_PROGRESS)
+def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Blocker:
+    """A step is running on a node."""
+    name, what = member.id, f"from {progress.before} to {progress.version}"
     if progress.task:
         what = f"task {progress.task!r}"
-    return (
-        RolloutCode.STEP_RUNS,
-        f"{name}, {what}: {progress.step} {progress.state}{note}",
-        f"{_WAIT}; to end the step and leave {name} out: peerupgrade upgrade skip {name} --now"
-        if responds
-        else f"wait; or end the step and leave {name} out: peerupgrade upgrade skip {name} --now;"
-        f" if {name} is unreachable, start it again",
-    )
+    evidence = f"{name}, {what}: {progress.step} {progress.state}{_note(progress)}"
+    end = f"end the step and leave {name} out: peerupgrade upgrade skip {name} --now"
+    action = f"{_WAIT}; to {end}"
+    if not responds:
+        action = f"wait; or {end}; if {name} is unreachable, start it again"
+    since_ms = member.changed_at_ms
+    return Blocker(step_runs.code, name, since_ms, evidence, action, may_be_gone=not responds)
 
 
+@reason("Do it, then send SIGHUP to the agent.", Trait.STOPPED_STEP)
+def step_manual(member: Member, progress: TurnProgress) -> Blocker:
+    """A step waits for an operator."""
+    name, what = member.id, f"it has {progress.before}, and {progress.version} is to be installed"
+    do = f"install {progress.version} on {name}, start its program again and send its agent SIGHUP"
+    if progress.task:
+        what = "its program is to be restarted"
+        do = f"restart the program of {name}, and then its agent, if it has one"
+    evidence = f"{name} is drained and waits for an operator: {what}"
+    action = f"{do}; or: peerupgrade upgrade skip {name}"
+    return Blocker(step_manual.code, name, member.changed_at_ms, evidence, action, may_be_gone=True)
+
+
+@reason("Fix the cause, then `peerupgrade upgrade retry NODE`.", Trait.STOPPED_STEP)
+def step_failed(member: Member, progress: TurnProgress) -> Blocker:
+    """A step failed."""
+    name, decide = member.id, _decide(member.id, progress)
+    if progress.step is TurnStep.PREPARE:
+        decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
+    evidence = f"{progress.step} failed on {name}{_note(progress)}"
+    action = f"fix what it reports, then: {decide}"
+    return Blocker(step_failed.code, name, member.changed_at_ms, evidence, action)
+
+
+@reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP)
+def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
+    """A step was interrupted, and its result is unknown."""
+    name, note = member.id, _note(progress)
+    evidence = f"{progress.step} was interrupted on {name}, and its result is unknown{note}"
+    action = f"check {name}; then repeat the step or leave the node out: {_decide(name, progress)}"
+    return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, action)
+
+
+@reason("Make its program healthy.", Trait.MEMBER)
 def drained(member: Member, *, in_rollback: bool) -> Blocker:
-    """A member is still drained after its upgrade; `in_rollback`: which waits for it."""
+    """A node is still drained after its upgrade.
+
+    `in_rollback`: a rollback waits for it.
+    """
     progress, name = member.turn_progress, member.id
     assert progress is not None
-    why = f": {progress.note}" if progress.note else ""
+    why = _note(progress)
     fix = "fix its program: the node is undrained by itself once that is healthy"
     if progress.step is TurnStep.UNDRAIN:
         why = f": undrain has not succeeded, attempt {progress.attempt}{why}"
@@ -371,7 +308,7 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     if in_rollback:
         fix += f"; or: peerupgrade upgrade skip {name}"
     return Blocker(
-        RolloutCode.DRAINED,
+        drained.code,
         name,
         member.changed_at_ms,
         f"{name} is still drained after its upgrade{why}",
@@ -383,11 +320,15 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
 def _down(member: Member, evidence: str) -> Blocker:
     name, since_ms = member.id, member.changed_at_ms
     action = f"start {name} again; or: peerupgrade upgrade skip {name}"
-    return Blocker(RolloutCode.MEMBER_DOWN, name, since_ms, evidence, action, may_be_gone=True)
+    return Blocker(member_down.code, name, since_ms, evidence, action, may_be_gone=True)
 
 
+@reason("Start it.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
 def member_down(member: Member, state: str) -> Blocker:
-    """A member must be up before it is upgraded; `state`: "is down" or "is unreachable"."""
+    """A member is down, and the budget is used up.
+
+    `state`: "is down" or "is unreachable".
+    """
     evidence = f"{member.id} has {member.installed} and {state}: it is upgraded once it is up"
     return _down(member, evidence)
 
@@ -397,21 +338,30 @@ def not_back(member: Member) -> Blocker:
     return _down(member, f"{member.id} has its previous version, {member.installed}, and is down")
 
 
-def unhealthy(member: Member, health: Health, *, upgraded: bool, rollout: Rollout) -> Blocker:
-    """A program is unhealthy; `upgraded`: since this rollout has upgraded it."""
+@reason(
+    "Wait: it is upgraded next. Or skip the node.", Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING
+)
+def unhealthy_before(member: Member, health: Health) -> Blocker:
+    """A program was unhealthy before its upgrade."""
     skip = f"peerupgrade upgrade skip {member.id}"
-    code, how = RolloutCode.UNHEALTHY_BEFORE, f"has {member.installed}"
-    remedy = f"wait: if it does not recover, it is upgraded before the others; or: {skip}"
-    if upgraded:
-        code, how = RolloutCode.UNHEALTHY_AFTER, rollout.result_text(member.installed)
-        remedy = f"fix it{_then_resume(rollout)}; or: {skip}, or {abort_command(rollout)}"
-    return Blocker(
-        code,
-        member.id,
-        member.health_since_ms or member.changed_at_ms,
-        f"{member.id} {how}, and {health_text(health)}",
-        remedy,
-    )
+    action = f"wait: if it does not recover, it is upgraded before the others; or: {skip}"
+    return _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
+
+
+@reason(
+    "Roll back, or fix it and resume.",
+    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.UNHEALTHY | Trait.PASSING,
+)
+def unhealthy_after(member: Member, health: Health, rollout: Rollout) -> Blocker:
+    """A program became unhealthy after its upgrade."""
+    how, action = rollout.result_text(member.installed), f"fix it{_after_repair(member, rollout)}"
+    return _unhealthy(unhealthy_after.code, member, health, how, action)
+
+
+def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str) -> Blocker:
+    evidence = f"{member.id} {how}, and {health_text(health)}"
+    since_ms = member.health_since_ms or member.changed_at_ms
+    return Blocker(code, member.id, since_ms, evidence, action)
 
 
 def sampling(unhealthy: Blocker) -> Blocker:
@@ -423,12 +373,11 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     """An upgraded member became unreachable, which has paused the rollout."""
     assert rollout.pause is not None
     return Blocker(
-        RolloutCode.UNHEALTHY_AFTER,
+        unhealthy_after.code,
         member.id,
         rollout.pause.at_ms,
         why,
-        f"start {member.id} again{_then_resume(rollout)}; or: peerupgrade upgrade skip {member.id},"
-        f" or {abort_command(rollout)}",
+        f"start {member.id} again{_after_repair(member, rollout)}",
         may_be_gone=True,
     )
 
@@ -438,15 +387,17 @@ def abort_command(rollout: Rollout) -> str:
     return "upgrade abort --rollback" if rollout.can_be_rolled_back else "upgrade abort"
 
 
-def _then_resume(rollout: Rollout) -> str:
-    return ", then: peerupgrade upgrade resume" if rollout.pause is not None else ""
+def _after_repair(member: Member, rollout: Rollout) -> str:
+    resume = ", then: peerupgrade upgrade resume" if rollout.pause is not None else ""
+    return f"{resume}; or: peerupgrade upgrade skip {member.id}, or {abort_command(rollout)}"
 
 
+@reason("Wait.", Trait.IN_PROGRESS)
 def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
-    """Upgraded nodes must run for the soak time first."""
+    """An upgraded node must run for a while."""
     soak_ms = rollout.strategy.soak_ms
     return Blocker(
-        RolloutCode.SOAKING,
+        soaking.code,
         "",
         until_ms - soak_ms,
         f"nodes that {rollout.mark} must run for {soak_ms / 1000:g} s before the next one is"
@@ -455,10 +406,11 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     )
 
 
+@reason("Wait.", Trait.EXPECTED, code="stage")
 def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blocker:
-    """Enough members have been upgraded for now."""
+    """Upgraded nodes must run for a while before the next stage."""
     return Blocker(
-        RolloutCode.STAGE,
+        in_stage.code,
         "",
         rollout.turn_ended_at_ms,
         f"{upgraded} nodes {rollout.mark}, and must run for a while before others get it",
@@ -466,10 +418,11 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
     )
 
 
+@reason("Wait, or `upgrade change --bake 0s`.", Trait.OF_ROLLOUT | Trait.IN_PROGRESS)
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
-    """All nodes must run the new version for the bake time before the raise."""
+    """All nodes must run the new version for a while."""
     return Blocker(
-        RolloutCode.BAKING,
+        baking.code,
         "",
         until_ms - rollout.strategy.bake_ms,
         f"{_bake_text(rollout)}; until then they can be rolled back",
@@ -477,10 +430,15 @@ def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     )
 
 
+@reason(
+    "Wait, or take it back with `upgrade pause`.",
+    Trait.OF_ROLLOUT | Trait.IN_PROGRESS,
+    code="probation",
+)
 def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
-    """The provisional behaviour of the new version is on, and can still be taken back."""
+    """The new version behaves provisionally before the acting version rises."""
     return Blocker(
-        RolloutCode.PROBATION,
+        on_probation.code,
         "",
         probation.began_at_ms,
         f"the provisional behaviour of {probation.version} is on; until the acting version rises,"
@@ -490,8 +448,12 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
     )
 
 
+@reason("Wait for the window, or change it.", Trait.EXPECTED)
 def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
-    """No window is open, or it is too early; `begins_ms`: when nodes may be upgraded."""
+    """Nodes may not be taken down now.
+
+    `begins_ms`: when nodes may be upgraded.
+    """
     windows, not_before = rollout.strategy.windows, rollout.strategy.not_before
     when, change, since_ms = [], "peerupgrade upgrade change", rollout.started_at_ms
     if not_before:
@@ -504,7 +466,7 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
         since_ms = max(since_ms, closed_at_ms(windows, now_ms))
     zone = first_zone(windows) if windows else not_before.rpartition(" ")[2]
     return Blocker(
-        RolloutCode.WINDOW_CLOSED,
+        window_closed.code,
         "",
         since_ms,
         f"nodes are upgraded only {', '.join(when)}",
@@ -517,7 +479,7 @@ def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     """A tool keeps the slot of a node that is up, or has left the cluster."""
     state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
     return Blocker(
-        RolloutCode.BUDGET_SPENT,
+        budget_spent.code,
         slot.id,
         slot.at_ms,
         f"{slot.id} has a slot of {slot.by} that holds the rollout, although the node {state}",
@@ -526,10 +488,13 @@ def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     )
 
 
+@reason(
+    "Wait, or return a forgotten slot: `peerupgrade slot return NODE --unused`.", Trait.EXPECTED
+)
 def budget_spent(
     member: Member, budget: int, down: Sequence[str], slots: Sequence[str], since_ms: int
 ) -> Blocker:
-    """Too many members are down for the next upgrade.
+    """Other nodes are down or have the slots.
 
     Args:
         member: the next one.
@@ -548,9 +513,22 @@ def budget_spent(
         change = f"peerupgrade upgrade change --budget {len(down) + 1}"
         remedies.append(f"raise the --budget, in a running rollout with: {change}")
     return Blocker(
-        RolloutCode.BUDGET_SPENT,
+        budget_spent.code,
         member.id,
         since_ms,
         f"{member.id} is next, and at most {budget} may be down at once: {join_names(down)}",
         "; or ".join(remedies),
     )
+
+
+@reason("Nothing.")
+def nothing_to_do(version: Version, skipped: Sequence[str]) -> Blocker:
+    """Every node already has this version.
+
+    `skipped`: the members that lack it, and are left out of the plan.
+    """
+    evidence, remedy = f"every node has {version} or newer", "plan a newer version"
+    if skipped:
+        evidence = f"every node that lacks {version} is skipped: {join_names(skipped)}"
+        remedy = "skip fewer nodes"
+    return Blocker(nothing_to_do.code, "", 0, evidence, remedy)
