@@ -10,6 +10,8 @@ from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker, Trait
 
+_ABOUT_MEMBER = Trait.MEMBER | Trait.STOPPED_STEP
+
 
 def with_lease_evidence(
     blockers: Iterable[Blocker], snapshot: Snapshot, now_ms: int
@@ -17,15 +19,12 @@ def with_lease_evidence(
     """Add the state of the lease to reasons about members that do not renew it."""
     shown = []
     for blocker in blockers:
-        about = blocker.code.has(Trait.MEMBER) or blocker.code.has(Trait.STOPPED_STEP)
-        member = snapshot.members.get(blocker.subject) if about else None
-        if (
-            member is not None
-            and member.membership is MembershipState.AWAY
-            and member.has_lease_ended(now_ms)
-        ):
+        member = snapshot.members.get(blocker.subject)
+        if member is None or not member.lease_ms or not blocker.code.has(_ABOUT_MEMBER):
+            shown.append(blocker)
+        elif member.membership is MembershipState.AWAY and member.has_lease_ended(now_ms):
             shown.append(_with_ended_lease(blocker, member, now_ms))
-        elif member is not None and blocker.code.has(Trait.MEMBER) and _is_late(member, now_ms):
+        elif blocker.code.has(Trait.MEMBER) and _is_late(member, now_ms):
             shown.append(_with_late_renewal(blocker, member, now_ms))
         else:
             shown.append(blocker)
@@ -59,8 +58,4 @@ def _with_late_renewal(blocker: Blocker, member: Member, now_ms: int) -> Blocker
 def _is_late(member: Member, now_ms: int) -> bool:
     """True if the lease was not renewed in time, which is when a third of it has passed."""
     left_ms = member.lease_until_ms - now_ms
-    return (
-        member.lease_ms > 0
-        and member.membership is not MembershipState.AWAY
-        and (left_ms < member.lease_ms / 2)
-    )
+    return member.membership is not MembershipState.AWAY and left_ms < member.lease_ms / 2

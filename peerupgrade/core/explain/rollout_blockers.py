@@ -167,11 +167,10 @@ def _unhealthy(
     snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
     """Yield unhealthy members, and whether the rollout has upgraded them."""
-    upgraded = upgraded_names(snapshot)
     for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
-            if member.id in upgraded:
+            if member.id in upgraded_names(snapshot):
                 found = reasons.unhealthy_after(member, member.health, rollout)
             else:
                 found = reasons.unhealthy_before(member, member.health)

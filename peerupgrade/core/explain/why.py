@@ -96,9 +96,8 @@ def without_false_alarms(
         if is_new and one.code.has(Trait.PASSING) and not one.is_passing:
             action = f"wait a moment; if it lasts: {one.action.removeprefix('wait: ')}"
             one = replace(one, action=action, is_passing=True)  # noqa: PLW2901
-        passing = is_new and one.in_progress
-        may_be_gone = one.may_be_gone and not passing and one.subject not in alive
-        shown.append(one if may_be_gone is one.may_be_gone else replace(one, may_be_gone=False))
+        is_there = one.may_be_gone and ((is_new and one.in_progress) or one.subject in alive)
+        shown.append(replace(one, may_be_gone=False) if is_there else one)
     return shown
 
 

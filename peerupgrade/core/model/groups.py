@@ -53,7 +53,7 @@ class _Grouping:
         moved.pop(None, None)
         groups = dict(self.groups)
         for group, names in moved.items():
-            if now := groups.pop(group, _NOBODY).symmetric_difference(names):
+            if now := frozenset(names).symmetric_difference(groups.pop(group, _NOBODY)):
                 groups[group] = now
         self.groups = groups
 

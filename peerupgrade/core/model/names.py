@@ -34,7 +34,12 @@ def _sorted_names(names: tuple[str, ...]) -> Sequence[str]:
 
 def join_names(names: Collection[str], most: int = _NAMES_MAX) -> str:
     """Join names to a list, shortened to the first `most`."""
-    shown, more = ", ".join(sorted(names, key=natural_key)[:most]), len(names) - most
+    return join_sorted(sorted(names, key=natural_key), most)
+
+
+def join_sorted(names: Sequence[str], most: int = _NAMES_MAX) -> str:
+    """Join names that are in their natural order, as `join_names` does."""
+    shown, more = ", ".join(names[:most]), len(names) - most
     return shown if more <= 0 else f"{shown} and {more} more"
 
 

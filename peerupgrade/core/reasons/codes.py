@@ -22,7 +22,6 @@ class Trait(Flag):
 
     NONE = 0
     MEMBER = auto()  # about one member; shown with its lease and with gossip's evidence
-    AWAITS_REPORT = auto()  # ends only when that member reports
     UNRESPONSIVE = auto()  # caused by a member that is unreachable
     STOPPED_STEP = auto()  # a step of a node upgrade waits for an operator
     IN_ROLLOUT = auto()  # replaced by a reason of the rollout for members that it handles
@@ -40,8 +39,8 @@ class Code(str):
     traits: Trait
 
     def has(self, trait: Trait) -> bool:
-        """True if this kind has the trait."""
-        return trait in self.traits
+        """True if this kind has the trait, or one of several."""
+        return bool(trait._value_ & self.traits._value_)  # `in` takes three times as long
 
 
 @dataclass(frozen=True)

@@ -104,7 +104,7 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
     )
 
 
-@reason("Start it again.", Trait.MEMBER | Trait.AWAITS_REPORT | Trait.IN_ROLLOUT | Trait.PASSING)
+@reason("Start it again.", Trait.MEMBER | Trait.IN_ROLLOUT | Trait.PASSING)
 def away(member: Member) -> Blocker:
     """A member has reported that it does not serve (R19, R26)."""
     predicate = "is away: it is a member that does not serve"
@@ -113,7 +113,7 @@ def away(member: Member) -> Blocker:
 
 @reason(
     "Restart it, or exclude it.",
-    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
+    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
 def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
     """A member has not acknowledged the new admission floor (R19)."""
@@ -129,7 +129,7 @@ def not_informed(change: Repartition, member: Member) -> Blocker:
 
 @reason(
     "Wait; restart it if this lasts.",
-    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
+    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
 def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
     """A member may still show the provisional behaviour of a version that was taken back (R37)."""
@@ -144,7 +144,7 @@ def unreachable(name: str, since_ms: int) -> Blocker:
 
 @reason(
     "Wait; restart it if this lasts.",
-    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.UNRESPONSIVE | Trait.PASSING,
+    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
 def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
     """A member does not operate at the acting version yet (R13)."""
@@ -162,7 +162,7 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
 
 @reason(
     "Wait for its end; name requests that last long in `unguarded`.",
-    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.PASSING,
+    Trait.MEMBER | Trait.PASSING,
 )
 def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Blocker:
     """An operation that began at the previous version has not ended (R15)."""
@@ -191,7 +191,7 @@ def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
     )
 
 
-@reason("Fix the callback; it is tried again.", Trait.MEMBER | Trait.AWAITS_REPORT)
+@reason("Fix the callback; it is tried again.", Trait.MEMBER)
 def callback_failed(name: str, acting: Version | None, failure: str, since_ms: int) -> Blocker:
     """A callback of a member failed, so it could not switch."""
     return Blocker(
@@ -212,7 +212,7 @@ def not_attached(member: Member, since_ms: int) -> Blocker:
 
 @reason(
     "Read the output that is shown; install a working release.",
-    Trait.MEMBER | Trait.AWAITS_REPORT | Trait.PASSING,
+    Trait.MEMBER | Trait.PASSING,
 )
 def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""

@@ -16,7 +16,7 @@ from peerupgrade.core.calendar.windows import (
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, Member, Slot, health_text
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import join_names, join_sorted
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.versions import Version
@@ -29,7 +29,7 @@ _WAIT = "no action needed"
 def under_way(rollout: Rollout, left: Sequence[str]) -> Blocker:
     """A rollout is in progress.
 
-    `left`: the members it still has to upgrade or roll back.
+    `left`: the members it still has to upgrade or roll back, in natural order.
     """
     state, remedy = "is running", how_to_end(rollout)
     if rollout.aborted:
@@ -46,7 +46,7 @@ def under_way(rollout: Rollout, left: Sequence[str]) -> Blocker:
         under_way.code,
         "",
         rollout.started_at_ms,
-        f"{rollout.title} {state}; nodes left: {join_names(left) or 'none'}",
+        f"{rollout.title} {state}; nodes left: {join_sorted(left) or 'none'}",
         remedy,
     )
 

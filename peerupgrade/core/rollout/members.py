@@ -295,11 +295,12 @@ def _is_not_back(record: ClusterRecord, member: Member) -> bool:
 
 
 def nodes_left(snapshot: Snapshot) -> list[str]:
-    """Return the names of all members for which the rollout still has something to do."""
-    rollout = snapshot.record.rollout if snapshot.record is not None else None
-    turns = rollout.turns if rollout is not None else ()
-    others = (*pending_members(snapshot), *members_not_back(snapshot))
-    return [*(turn.node for turn in turns), *map(attrgetter("id"), others)]
+    """Return the names of all members for which the rollout still has something to do, sorted."""
+    not_back = (member.id for member in members_not_back(snapshot))
+    left = pending_names(snapshot).union(names_in_turn(snapshot), not_back)
+    if names_in_turn(snapshot) <= snapshot.members.keys():
+        return groups.in_order(snapshot, left)
+    return sorted(left, key=natural_key)
 
 
 def passed_by_raise(

@@ -17,8 +17,10 @@ def short_note(text: str) -> str:
 
 def turn_progress(member: Member | None, turn: Turn) -> TurnProgress | None:
     """Return the progress that the member reports for this turn; None before it has begun."""
-    reported = (member.turn_progress, member.preparation) if member is not None else ()
-    return next((one for one in reported if one is not None and one.turn == turn.id), None)
+    for one in (member.turn_progress, member.preparation) if member is not None else ():
+        if one is not None and one.turn == turn.id:
+            return one
+    return None
 
 
 def installs_version(turn: Turn, member: Member | None) -> Version | None:
