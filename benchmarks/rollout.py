@@ -45,9 +45,17 @@ async def run(run: Run) -> Figures:
     figures: dict[str, float] = {}
     sizes = run.nodes(_NODES)
     for nodes in sizes:
-        async with store_place("") as place:
-            found = await _rollout(run, place, nodes)
-        figures |= {f"rollout_{nodes}_{name}": value for name, value in found.items()}
+        found, metrics_ms = list[dict[str, float]](), list[float]()
+        # A small rollout is over after a few scrapes.
+        for _ in range(min(run.trials(_TRIALS), max(sizes) // nodes)):
+            async with store_place("") as place:
+                found.append(await _rollout(place, nodes, metrics_ms))
+        for name in found[0]:
+            values = [one[name] for one in found]
+            summary = max(values) if name == "masters_lost" else percentile(values, 0.5)
+            figures[f"rollout_{nodes}_{name}"] = summary
+        run.note(f"metrics_{nodes}", metrics_ms)
+        figures[f"rollout_{nodes}_metrics_ms"] = percentile(metrics_ms, 0.5)
     if len(sizes) > 1:
         fewest, most = (f"rollout_{one}_" for one in (min(sizes), max(sizes)))
         for growth, name in (
@@ -82,8 +90,8 @@ async def _beside_ansible(run: Run) -> Figures:
     return {**figures, "one_by_one_of_ansible": ratio}
 
 
-async def _rollout(run: Run, place: StorePlace, nodes: int) -> dict[str, float]:
-    """Form a cluster and upgrade it."""
+async def _rollout(place: StorePlace, nodes: int, metrics_ms: list[float]) -> dict[str, float]:
+    """Form a cluster and upgrade it; add the time of each scrape to `metrics_ms`."""
     others = [f"n{number:04}" for number in range(nodes - 1)]
     async with AsyncExitStack() as stack:
         groups = [[_MASTER], others[::2], others[1::2]]
@@ -99,19 +107,16 @@ async def _rollout(run: Run, place: StorePlace, nodes: int) -> dict[str, float]:
         cpu_s, sent = await made[0].ask("cpu_s"), await place.sent_bytes()
         began_s = time.monotonic()
         await ask("start_rollout", version="2.0", percent=_PERCENT)
-        metrics_s: list[float] = []
         async with crowd.limit("were upgraded"):
             while not await made[0].ask("complete", version="2.0"):
-                metrics_s.append(await ask("metrics_s"))
+                metrics_ms.append(1000 * await ask("metrics_s"))
                 await asyncio.sleep(_POLL_S)
         took_s = time.monotonic() - began_s
-        run.note(f"metrics_{nodes}", [1000 * one for one in metrics_s])
         return {
             "s": took_s,
             "ms_per_node": 1000 * took_s / nodes,
             "master_cpu_ms_per_node": 1000 * (await made[0].ask("cpu_s") - cpu_s) / nodes,
             "kib_per_node": (await place.sent_bytes() - sent) / 1024 / nodes,
-            "metrics_ms": 1000 * percentile(metrics_s, 0.5),
             # Another node becomes master once, when the master itself is upgraded.
             "masters_lost": max(0, await ask("epoch") - epoch - 1),
         }
