@@ -240,7 +240,7 @@ MUTANTS = [
         part="recovers_until_ms",
     ),
     Mutant("turn first", "other members are upgraded before the canaries", "len(snapshot.members)"),
-    Mutant("turn zone", "nodes of two zones are down at once", "True"),
+    Mutant("turn zone", "nodes of two zones are down at once", "''"),
     Mutant("turn window", "a turn begins outside of all windows", "return now_ms", whole=True),
     Mutant("S26 turn", "nodes are taken down in a freeze", "(freeze := None)"),
     Mutant("S26 raise", "the acting version rises in a freeze", "False"),

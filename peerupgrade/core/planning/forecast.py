@@ -1,9 +1,9 @@
 """Forecast of a rollout in which every step succeeds.
 
-Theory of operation: the rules of `core/rollout` decide the order, the budget, the canaries, the
-stages and the times. Each of them reads all members, so replaying every decision of the master
-would take quadratic time. The forecast asks them only where the rollout stops for a review, and
-cuts the members in between into batches. The tests compare that with a replay of every decision.
+Theory of operation: the rules of `core/rollout` decide the order, the batches, the budget, the
+canaries, the stages and the times. Most of them read all members, so replaying every decision of
+the master would take quadratic time. The forecast updates its snapshot only where the rollout stops
+for a review. The tests compare that with a replay of every decision.
 
 All node upgrades are assumed to take equally long, so those of a batch begin and end together. In
 reality they differ. The order remains the same, and `After` tells how far two batches can overlap.
@@ -12,10 +12,10 @@ reality they differ. The order remains the same, and `After` tells how far two b
 from __future__ import annotations
 
 import dataclasses
-from collections import deque
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from enum import StrEnum
-from heapq import heapify, heappop, heappush
+from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout import budget, stages
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import pending_members
-from peerupgrade.core.rollout.order import goes_alone
+from peerupgrade.core.rollout.order import batch_zone, companions
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
@@ -79,13 +79,13 @@ def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Fore
     while queue:
         allowed, taken = len(view.members), list[str]()
         if not rollout.rollback:
-            allowed = min(budget.canaries_left(view, rollout), stages.upgrades_left(view, rollout))
+            allowed = budget.upgrades_before_review(view, rollout)
         while queue and len(taken) < allowed:
             now_ms = may_begin_at_ms(record, rollout, now_ms + wait_ms)
-            batches.append(Batch(queue.take(min(size, allowed - len(taken))), after, now_ms))
-            taken += batches[-1].members
-            now_ms, wait_ms = now_ms + turn_ms, soak_ms
-            after = After.PLACE if queue.is_next_independent else After.ALL
+            names, next_after = queue.take(min(size, allowed - len(taken)))
+            batches.append(Batch(names, after, now_ms))
+            taken += names
+            after, now_ms, wait_ms = next_after, now_ms + turn_ms, soak_ms
         if queue:
             view = _upgraded(view, rollout, taken)
             if stage := stages.completed_stage(view, rollout):
@@ -126,28 +126,25 @@ def _upgraded(snapshot: Snapshot, rollout: Rollout, names: Sequence[str]) -> Sna
 
 
 class _Queue:
-    """The members to upgrade, in order; with `one_zone`, a batch has members of one zone only."""
+    """The members to upgrade, in order; also by zone, so that a batch need not read all of them."""
 
     def __init__(self, members: Sequence[Member], record: ClusterRecord) -> None:
         assert record.rollout is not None
-        self._record, one_zone = record, record.rollout.strategy.one_zone
-        zones: dict[str, deque[tuple[int, Member]]] = {}
-        for place, member in enumerate(members):
-            zones.setdefault(member.zone if one_zone else "", deque()).append((place, member))
-        self._zones = [(waiting[0][0], waiting) for waiting in zones.values()]
-        heapify(self._zones)  # by the place of their first member
-        self.is_next_independent = False  # whether the next member need not wait for the last batch
+        self._record, self._rollout = record, record.rollout
+        self._all = OrderedDict((member.id, member) for member in members)
+        self._zones = defaultdict[str, deque[Member]](deque)
+        for member in members:
+            self._zones[batch_zone(self._rollout, member)].append(member)
 
     def __bool__(self) -> bool:
-        return bool(self._zones)
+        return bool(self._all)
 
-    def take(self, count: int) -> tuple[str, ...]:
-        """Remove the members of the next batch."""
-        _, waiting = heappop(self._zones)
-        batch = list[str]()
-        while not batch or (self.is_next_independent and len(batch) < count):
-            batch.append(waiting.popleft()[1].id)
-            self.is_next_independent = bool(waiting) and not goes_alone(self._record, waiting[0][1])
-        if waiting:
-            heappush(self._zones, (waiting[0][0], waiting))
-        return tuple(batch)
+    def take(self, count: int) -> tuple[tuple[str, ...], After]:
+        """Remove the next batch; return it, and what the one after it waits for."""
+        waiting = self._zones[batch_zone(self._rollout, next(iter(self._all.values())))]
+        first = waiting.popleft()
+        others = len([*islice(companions(self._record, first, waiting), count)])
+        names = (first.id, *(waiting.popleft().id for _ in range(min(others, count - 1))))
+        for name in names:
+            del self._all[name]
+        return names, After.PLACE if others == count else After.ALL

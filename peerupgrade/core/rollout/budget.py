@@ -41,8 +41,7 @@ def down_and_budget(
     if not rolls_back:
         if is_below_acting(record, member):
             down.discard(member.id)  # it is down anyway
-        # mutant: STAGE
-        budget = min(budget, canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout))
+        budget = min(budget, upgrades_before_review(snapshot, rollout))
     return frozenset(down), budget
 
 
@@ -76,6 +75,12 @@ def rollout_budget(snapshot: Snapshot) -> int:
     assert record is not None
     assert record.rollout is not None
     return record.rollout.strategy.budget_for(len(snapshot.members))
+
+
+def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
+    """Return how many more members may be upgraded before the canary pause or the stage's end."""
+    # mutant: STAGE
+    return min((canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout)))
 
 
 def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:

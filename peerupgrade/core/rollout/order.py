@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
-from itertools import chain, islice
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice, takewhile
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
@@ -45,25 +45,35 @@ def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) 
     first = next(candidates, None)
     if first is None or record is None or record.rollout is None:
         return []
-    one_zone = record.rollout.strategy.one_zone
     known, budget = down_and_budget(snapshot, first, unreachable)
     if len(known) >= budget:  # mutant: R29v
         return []
     found, down = [first], {*known, first.id}
-    for member in () if goes_alone(record, first) else candidates:
-        if one_zone and member.zone != first.zone:
-            continue
+    for member in () if _goes_alone(record, first) else companions(record, first, candidates):
         counts_down = down - {member.id} if is_below_acting(record, member) else down
         if (
             len(found) == _TOGETHER_MAX
             or len(counts_down) >= budget
-            or goes_alone(record, member)
             or _budget_kind(record, member) != _budget_kind(record, first)
         ):
             break
         found.append(member)
         down.add(member.id)
     return found
+
+
+def companions(record: ClusterRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
+    """Yield the waiting members that may be taken down while `first` is down, budget permitting."""
+    rollout = record.rollout
+    assert rollout is not None
+    zone = batch_zone(rollout, first)
+    in_zone = (member for member in waiting if batch_zone(rollout, member) == zone)
+    return takewhile(lambda member: not _goes_alone(record, member), in_zone)
+
+
+def batch_zone(rollout: Rollout, member: Member) -> str:
+    """Return what members that are down together must have in common."""
+    return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
 def _budget_kind(record: ClusterRecord, member: Member) -> tuple[bool, bool, bool]:
@@ -73,7 +83,7 @@ def _budget_kind(record: ClusterRecord, member: Member) -> tuple[bool, bool, boo
     return rolls_back, is_unhealthy(member), is_below_acting(record, member)
 
 
-def goes_alone(record: ClusterRecord, member: Member) -> bool:
+def _goes_alone(record: ClusterRecord, member: Member) -> bool:
     """True for members that wait until all other node upgrades have ended."""
     return member.id == record.master or is_last(member)
 
@@ -103,11 +113,12 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
     upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(
         snapshot, unreachable
     )
-    zones = _zones_down(snapshot, rollout)
+    in_turn = (snapshot.members.get(turn.node) for turn in rollout.turns)
+    zones = {batch_zone(rollout, member) for member in in_turn if member is not None}
     up = (  # mutant: R37 turn
         member
         for member in _most_urgent_first(snapshot, rollout, upgrades_allowed=upgrades_allowed)
-        if zones <= {member.zone}
+        if zones <= {batch_zone(rollout, member)}
         and is_available(record, member, unreachable)
         and target_version(rollout, member) >= floor  # R37: else a probation is being withdrawn
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
@@ -115,7 +126,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
     first = next(up, None)
     if first is None:
         return
-    if rollout.turns and goes_alone(record, first):  # mutant: turn last
+    if rollout.turns and _goes_alone(record, first):  # mutant: turn last
         return
     yield first
     yield from up
@@ -170,13 +181,6 @@ def _may_upgrade_now(snapshot: Snapshot, now_ms: int) -> bool:
     # mutant: turn soak, turn unhealthy
     waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))
     return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
-
-
-def _zones_down(snapshot: Snapshot, rollout: Rollout) -> set[str]:
-    """Return the zones to which further turns are confined."""
-    if not rollout.strategy.one_zone:  # mutant: turn zone
-        return set()
-    return {member.zone for turn in rollout.turns if (member := snapshot.members.get(turn.node))}
 
 
 def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()) -> bool:
