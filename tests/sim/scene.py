@@ -5,8 +5,9 @@ from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.store import snapshot
-from peerupgrade.sim.explorer.manual_cluster import ClusterConfig, ManualCluster, Move
+from peerupgrade.sim.explorer.manual_cluster import Move
 from peerupgrade.sim.explorer.observer import Observer, judge, writes_lost
+from tests.sim.scene_cluster import SceneCluster, SceneConfig
 from tests.support.values import replace
 
 V = parse_version
@@ -30,7 +31,7 @@ class Scene:
     """Nodes of one cluster that has formed; "a" is its master."""
 
     def __init__(self, names="abc", installed="1.0", immediate=IMMEDIATE, **config):
-        self.cluster = ManualCluster(ClusterConfig(hosts=len(names), immediate=immediate, **config))
+        self.cluster = SceneCluster(SceneConfig(hosts=len(names), immediate=immediate, **config))
         for name in names:
             self.cluster.add(name, V("1.0"), V("1.0"))
             self.cluster.start(name)
@@ -77,6 +78,7 @@ class Scene:
     def judge(self):
         happened = self.cluster.take_journal()
         self.observer = judge(self.cluster, self.observer, happened)
+        self.cluster.check_steps()
         return happened
 
     def run(self, seconds=0.0, without=lambda host, asked: False, but=()):

@@ -325,8 +325,8 @@ def test_an_aborted_turn_ends_after_the_installed_version_runs():
     turn = scene.come_to("b", TurnStep.INSTALL).progress.turn
     scene.steer(AbortRollout("ann"))
     scene.run(10.0)
-    assert (turn, TurnStep.RESTART, 1) in scene.observer.ended
-    assert (turn, TurnStep.VERIFY, 1) not in scene.observer.ended
+    assert (turn, TurnStep.RESTART, 1) in scene.cluster.ended_steps
+    assert (turn, TurnStep.VERIFY, 1) not in scene.cluster.ended_steps
 
 
 def test_a_pause_stops_new_turns_but_not_running_ones():

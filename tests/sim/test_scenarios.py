@@ -645,7 +645,8 @@ def test_an_incarnation_is_unique_after_the_store_lost_it():
     scene.start("d", "1.0")
     scene.run(1.0)
     before = scene.members["d"].incarnation
-    scene.cluster.kill("d", lose_disk=True)
+    scene.cluster.kill("d")
+    scene.cluster.lose_disk("d")
     scene.cluster.flush()
     scene.observer = writes_lost(scene.cluster, scene.observer)
     scene.run(15.0)

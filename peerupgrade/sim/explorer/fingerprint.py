@@ -152,9 +152,7 @@ def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
         flat.add(_is_awaited(host.node, reply.requester, reply.call))
         flat.add(reply.requester)
         flat.add(reply.reply)
-    flat.add(
-        (host.saving, host.preparing, host.watching, host.record_messages, host.member_messages)
-    )
+    flat.add((host.saving, host.watching, host.record_messages, host.member_messages))
     if host.node is not None:
         _add_node(flat, cluster, host, host.node)
     return flat
@@ -258,7 +256,6 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
         lagging: True while the store's copy may still take over.
     """
     assert not cluster.config.lease_s
-    assert cluster.config.lock_servers == 1
     states = [cluster.store.state] + ([cluster.store.copy] if lagging else [])
     whole = _Flat()
     for state in states:

@@ -6,26 +6,24 @@ nothing happens by itself: `possible` lists what can happen next, and `do` makes
 Time stands still unless `pass_time` is called, so leases, quarantines and locks end only on demand.
 
 A cluster is cheap to copy (`clone`): hosts and servers are shared until one of the copies changes
-them. The explorer uses it to go through every order, the tests to play one.
+them. The explorer uses it to go through every order. The store is the only lock server, so a lock
+request and its answer happen at once.
 
     store     a request reaches the store       saved     the state is on disk
     reply     its answer reaches the node       switched  the callbacks for a version have run
-    lock      a request reaches a lock server   drained   operations at the older version have ended
-    voted     its answer reaches the node       prepared  the `before` hooks have run
-    received  a subscription delivers           stepped   a step of a node upgrade has run
-    timer     a timer fires                     probed    the program's probes have answered
+    received  a subscription delivers           drained   operations at the older version have ended
+    timer     a timer fires
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
 from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
@@ -35,16 +33,14 @@ from peerupgrade.core.messages.broadcasts import (
 )
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import MoveRecords, Request
-from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.sim.explorer.immediate import immediate_event, queue_newest
 from peerupgrade.sim.explorer.manual_host import Asked, Draws, Host, Move, numbered
 from peerupgrade.sim.machines.machine import operating_node
-from peerupgrade.sim.redis_servers import SimLockServer, SimStore
+from peerupgrade.sim.redis_servers import SimStore
 
 _T = TypeVar("_T")
 
@@ -57,8 +53,6 @@ class ClusterConfig:
     """The size and the settings of a cluster.
 
     Attributes:
-        lock_servers: with a single one, which is the store, a lock request and its answer are one
-            event.
         immediate: what happens without an event of its own: kinds of events, names of requests,
             and kinds of commits. "read" stands for all requests that change nothing in the store.
             A write to disk is never immediate if it allows a node to change its version. "newest":
@@ -66,15 +60,11 @@ class ClusterConfig:
     """
 
     hosts: int = 3
-    lock_servers: int = 1
     ttl_s: float = 3.0
     lease_s: float = 0.0
     quarantine_s: float = 5.0
     with_replica: bool = False
     immediate: frozenset[str] = frozenset()
-    before_versions: frozenset[Version] = frozenset()
-    installs: bool = True
-    probing: Probing | None = None
 
 
 class ServedRequest(NamedTuple):
@@ -95,13 +85,10 @@ class Journal:
     Attributes:
         served: requests that the store has executed.
         operated: nodes that began to operate at a version, or stopped, and why.
-        steps_begun, hooks_done: steps of node upgrades.
     """
 
     served: list[ServedRequest] = field(default_factory=list)
     operated: list[tuple[str, effects.Operate]] = field(default_factory=list)
-    steps_begun: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
-    hooks_done: list[tuple[str, effects.TurnStepOrder]] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -111,7 +98,6 @@ class ManualCluster:
     config: ClusterConfig
     hosts: dict[str, Host] = field(default_factory=dict)
     store: SimStore = field(init=False)
-    locks: tuple[SimLockServer, ...] = field(init=False)
     now_s: float = 0.0
     _journal: Journal = field(default_factory=Journal)
     _owned: frozenset[str] = frozenset()
@@ -119,7 +105,6 @@ class ManualCluster:
 
     def __post_init__(self) -> None:
         self.store = SimStore(self.config.with_replica)
-        self.locks = tuple(SimLockServer() for _ in range(self.config.lock_servers - 1))
 
     def clone(self) -> ManualCluster:
         """Return a cluster that changes independently."""
@@ -137,7 +122,6 @@ class ManualCluster:
     def _own_servers(self) -> SimStore:
         if not self._owns_servers:
             self.store = self.store.clone()
-            self.locks = tuple(replace(server, state=copy(server.state)) for server in self.locks)
             self._owns_servers = True
         return self.store
 
@@ -175,7 +159,6 @@ class ManualCluster:
         events = []
         for host in self.hosts.values():
             events += numbered("store", host.name, host.asked)
-            events += numbered("lock", host.name, host.locking)
             if host.awake:
                 events += host.possible(self.clock_s)
         return events
@@ -197,25 +180,18 @@ class ManualCluster:
         match event.kind:
             case "store":
                 self._reach_store(host, event.which)
-            case "lock":
-                self._reach_lock(host, event.which)
             case "reply":
                 reply, host.replies = _taken(host.replies, event.which)
                 is_own = reply.requester is effects.Requester.MEMBERSHIP
                 if is_own and host.slept_at_call is not None and reply.call > host.slept_at_call:
                     host.slept_at_call = None
                 self._feed(host, reply)
-            case "voted":
-                vote, host.votes = _taken(host.votes, event.which)
-                self._feed(host, vote)
             case "received":
                 self._receive(host, on_members_channel=event.which == 1)
             case "timer":
                 assert event.timer is not None
                 timer = host.timers.pop(event.timer)
                 self._feed(host, inputs.TimerFired(timer.timer, timer.token))
-            case "stepped":
-                self._finish_turn_step(host)
             case _:
                 self._feed(host, host.finish(event.kind))
 
@@ -234,31 +210,11 @@ class ManualCluster:
             self._do(event)
         raise AssertionError("L1: it never comes to rest")
 
-    def _finish_turn_step(self, host: Host) -> None:
-        """End a step of a node upgrade, or a look at it, which only sees the installed version."""
-        order, host.ordered = host.ordered, None
-        assert order is not None
-        outcome, progress = host.step_ends, order.progress
-        if order.check_only:
-            done = progress.is_installed(host.installed)
-            seen = inputs.StepOutcome.DONE if done else inputs.StepOutcome.NOT_DONE
-            outcome = seen if progress.step is TurnStep.INSTALL else inputs.StepOutcome.UNKNOWN
-        elif outcome is inputs.StepOutcome.DONE:
-            self._journal.hooks_done.append((host.name, order))
-            if progress.step is TurnStep.INSTALL:
-                host.installed = progress.version
-                self._feed(host, inputs.InstalledChanged(progress.version, host.lowest))
-        self._feed(host, inputs.TurnStepEnded(order, outcome))
-
     def _feed(self, host: Host, event: inputs.Input) -> None:
         assert host.node is not None
         for effect in host.node.handle(self.clock_s, event):
             self._perform(host, effect)
-        while self.config.lock_servers == 1 and host.locking:
-            self._reach_lock(host, 0)
-            while host.votes:
-                vote, host.votes = _taken(host.votes, 0)
-                self._feed(host, vote)
+        self._answer_locks(host)
 
     def _perform(self, host: Host, effect: effects.Effect) -> None:
         match effect:
@@ -267,9 +223,6 @@ class ManualCluster:
                 host.asked = tuple(sorted((*host.asked, asked), key=lambda one: one.call.requester))
                 if effect.requester is effects.Requester.MEMBERSHIP:
                     host.called = effect.call
-            case effects.RunTurnStep(order):
-                host.ordered = order
-                self._journal.steps_begun.append((host.name, order))
             case effects.SendToMaster(message):
                 self._publish([message])
             case effects.Operate():
@@ -277,10 +230,10 @@ class ManualCluster:
             case effects.Stopped():
                 host.stopped = True
                 host.end_process()
-            case effects.Emit() | effects.SendPacket() | effects.StopTurnStep():
-                pass  # no gossip here, and no step is stopped
-            case effects.ConvertRecords() | effects.MeasureChecks():
-                raise AssertionError("no program here has a collection or checks")
+            case (
+                effects.Emit() | effects.SendPacket() | effects.StopTurnStep() | effects.StopHooks()
+            ):
+                pass  # no gossip here, and no step or hook is stopped
             case _:
                 host.begin(effect)
 
@@ -310,15 +263,17 @@ class ManualCluster:
         self._publish(messages)
         return reply
 
-    def _reach_lock(self, host: Host, which: int) -> None:
-        call, host.locking = _taken(host.locking, which)
-        self._own_servers()
-        server = self.store if call.server == 0 else self.locks[call.server - 1]
-        reply, messages = server.execute_lock(call.request, self.now_s)
-        if host.node is not None:
-            host.votes = (*host.votes, inputs.LockReplied(call.server, call.round, reply))
-        if call.server == 0:
-            self._publish(messages)
+    def _answer_locks(self, host: Host) -> None:
+        while host.locking:
+            call, host.locking = _taken(host.locking, 0)
+            vote = self._vote(call)
+            if host.node is not None:
+                self._feed(host, vote)
+
+    def _vote(self, call: effects.CallLock) -> inputs.LockReplied:
+        reply, messages = self._own_servers().execute_lock(call.request, self.now_s)
+        self._publish(messages)
+        return inputs.LockReplied(call.server, call.round, reply)
 
     def _publish(self, messages: Sequence[Broadcast]) -> None:
         for message in messages:
@@ -367,22 +322,20 @@ class ManualCluster:
             lease_s=self.config.lease_s,
             quarantine_s=self.config.quarantine_s,
             bootstrap_expect=self.config.hosts,
-            steps={StepPhase.BEFORE: self.config.before_versions},
-            installs=self.config.installs,
         )
-        lock = MastershipConfig(self.config.lock_servers, self.config.ttl_s)
-        host.node = NodeCore(config, lock, host.disk, host.draws, probing=self.config.probing)
+        host.node = self._new_node(host, config)
         host.record_messages = (Subscribed(),)
         self.feed(name, inputs.Start())
 
-    def kill(self, name: str, *, lose_disk: bool = False, lose_requests: bool = False) -> None:
+    def _new_node(self, host: Host, config: NodeConfig) -> NodeCore:
+        return NodeCore(config, MastershipConfig(1, self.config.ttl_s), host.disk, host.draws)
+
+    def kill(self, name: str, *, lose_requests: bool = False) -> None:
         """Kill the process (SIGKILL). Its requests still arrive unless they are lost, too."""
         host = self._own(name)
         host.end_process()
         if lose_requests:
             host.asked = ()
-        if lose_disk:
-            host.disk, host.disk_lost = effects.PersistedState(), True
 
     def feed(self, name: str, event: inputs.Input) -> None:
         """Give a node one input, for example an operator's command."""
@@ -410,13 +363,6 @@ class ManualCluster:
         self._own(name).stalled = False
         self._do_immediate()
 
-    def reconnect(self, name: str) -> None:
-        """Break the subscriptions and renew them; messages on their way are lost."""
-        host = self._own(name)
-        host.record_messages = host.member_messages = ()
-        self._resubscribe(host)
-        self._do_immediate()
-
     def _resubscribe(self, host: Host) -> None:
         if host.node is not None:
             host.record_messages = (*host.record_messages, Subscribed())
@@ -442,19 +388,6 @@ class ManualCluster:
         self._own_servers().lose()
         self.store.replica_up = True
         self._reconnect_all()
-
-    def restart_store(self) -> None:
-        """Restart the server without losing anything."""
-        self._own_servers().restart()
-        self._reconnect_all()
-
-    def rename_store(self) -> None:
-        """Change the server's replication id: nothing is lost, and no connection breaks."""
-        self._own_servers().rename()
-
-    def flush(self) -> None:
-        """Empty the server (FLUSHALL)."""
-        self._own_servers().wipe()
 
     def _reconnect_all(self) -> None:
         for name in self.hosts:

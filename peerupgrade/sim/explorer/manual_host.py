@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from copy import copy
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import Broadcast, Subscribed
@@ -13,18 +13,6 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 
 SOON_S = 0.3  # a timer this near may fire although the clock stands still
-
-Work: TypeAlias = (
-    effects.CallLock
-    | effects.SetTimer
-    | effects.WatchMembers
-    | effects.Persist
-    | effects.Switch
-    | effects.Drain
-    | effects.RunHooks
-    | effects.StopHooks
-    | effects.RunProbes
-)
 
 
 class Move(NamedTuple):
@@ -74,11 +62,9 @@ class Host:
             later one.
         called: number of its newest membership request.
         asked, replies: requests on their way to the store, and answers on their way back.
-        locking, votes: the same for lock servers.
-        saving ... probing: work that the process waits for.
+        locking: requests on their way to lock servers.
+        saving, switching, draining: work that the process waits for.
         shown: the version whose provisional behaviour the operations that still drain may show.
-        step_ends: how the steps of a node upgrade end.
-        unhealthy: why the program's probes fail; "" if they succeed.
         record_messages, member_messages: broadcasts on their way, by their channel.
         flat: the fingerprint's cache.
     """
@@ -100,16 +86,10 @@ class Host:
     asked: tuple[Asked, ...] = ()
     replies: tuple[inputs.StoreReplied, ...] = ()
     locking: tuple[effects.CallLock, ...] = ()
-    votes: tuple[inputs.LockReplied, ...] = ()
     saving: effects.PersistedState | None = None
     switching: int | None = None
     draining: int | None = None
     shown: Version | None = None
-    preparing: effects.RunHooks | None = None
-    ordered: effects.TurnStepOrder | None = None
-    step_ends: inputs.StepOutcome = inputs.StepOutcome.DONE
-    probing: int | None = None
-    unhealthy: str = ""
     record_messages: tuple[Broadcast, ...] = ()
     member_messages: tuple[Broadcast, ...] = ()
     timers: dict[effects.Timer, effects.SetTimer] = field(default_factory=dict)
@@ -133,15 +113,13 @@ class Host:
     def end_process(self) -> None:
         """Drop the process, and everything that it waits for."""
         self.node, self.watching, self.paused, self.slept_at_call = None, False, False, None
-        self.replies, self.votes, self.record_messages, self.member_messages = (), (), (), ()
-        self.saving = self.switching = self.draining = self.preparing = self.ordered = None
-        self.probing = self.shown = None
+        self.replies, self.record_messages, self.member_messages = (), (), ()
+        self.saving = self.switching = self.draining = self.shown = None
         self.timers.clear()
 
     def possible(self, clock_s: float) -> Iterator[Move]:
         """Everything that can happen next to the running process."""
         yield from numbered("reply", self.name, self.replies)
-        yield from numbered("voted", self.name, self.votes)
         if self.record_messages and not self.stalled:
             yield Move("received", self.name, 0)
         if self.member_messages and not self.stalled:
@@ -150,9 +128,6 @@ class Host:
             ("saved", self.saving),
             ("switched", self.switching),
             ("drained", self.draining),
-            ("prepared", self.preparing),
-            ("stepped", self.ordered),
-            ("probed", self.probing),
         ):
             if work is not None:
                 yield Move(kind, self.name)
@@ -160,7 +135,7 @@ class Host:
             if timer.at_s <= clock_s + SOON_S:
                 yield Move("timer", self.name, timer=timer.timer)
 
-    def begin(self, work: Work) -> None:
+    def begin(self, work: effects.Effect) -> None:
         """Begin something that ends with an event of its own, or interrupt it."""
         match work:
             case effects.CallLock():
@@ -175,12 +150,8 @@ class Host:
                 self.switching = attempt
             case effects.Drain(behaviour, attempt):
                 self.draining, self.shown = attempt, behaviour.provisional or self.shown
-            case effects.RunHooks():
-                self.preparing = work
-            case effects.StopHooks():
-                self.preparing = None
-            case effects.RunProbes(call):
-                self.probing = call
+            case _:
+                raise AssertionError(f"no program here does that: {work}")
 
     def finish(self, kind: str) -> inputs.Input:
         """End the work that the event `kind` is about, and return what the node learns."""
@@ -200,14 +171,6 @@ class Host:
                 assert self.node is not None
                 self.shown = self.node.membership.provisional
                 return inputs.Drained(attempt)
-            case "prepared":
-                hooks, self.preparing = self.preparing, None
-                assert hooks is not None
-                return inputs.HooksDone(hooks.job, hooks.epoch)
-            case "probed":
-                call, self.probing = self.probing, None
-                assert call is not None
-                return inputs.Probed(call, self.unhealthy)
             case _:
                 raise ValueError(kind)
 

@@ -12,11 +12,9 @@ from dataclasses import dataclass, field, replace
 
 from peerupgrade.core import invariants
 from peerupgrade.core.messages import requests
-from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
@@ -40,7 +38,6 @@ class Observer:
         converted: the highest data version that was ever committed.
         newest: the highest epoch, and the highest revision that was committed in it.
         completed: the upgrades that were called complete.
-        ended: turn, step and attempt of every step of a node upgrade that has run.
     """
 
     operated: Mapping[str, invariants.ActingOrder] = field(default_factory=dict)
@@ -52,7 +49,6 @@ class Observer:
     converted: Version | None = None
     newest: tuple[int, int] = (0, 0)
     completed: frozenset[str] = frozenset()
-    ended: frozenset[tuple[str, TurnStep, int]] = frozenset()
 
     @classmethod
     def of(cls, cluster: ManualCluster) -> Observer:
@@ -90,12 +86,8 @@ def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Obser
     for name, effect in journal.operated:
         if effect.version is not None:
             observer = _after_switch(cluster.hosts[name], observer, effect.version)
-    for name, order in journal.steps_begun:
-        _check_step(cluster, observer, name, order)
-    progress = [order.progress for _, order in journal.hooks_done]
-    ended = {(one.turn, one.step, one.attempt) for one in progress}
     _check_moment(cluster, observer)
-    return replace(observer, ended=observer.ended | ended) if ended else observer
+    return observer
 
 
 def writes_lost(cluster: ManualCluster, observer: Observer) -> Observer:
@@ -107,26 +99,6 @@ def writes_lost(cluster: ManualCluster, observer: Observer) -> Observer:
     held = observer.held and any(record is not None and record.hold for record in records)
     forgotten = observer.members - frozenset(cluster.store.state.members)
     return replace(observer, held=held, lost=True, forgotten=forgotten)
-
-
-def _check_step(
-    cluster: ManualCluster, observer: Observer, name: str, order: TurnStepOrder
-) -> None:
-    """Check a step of a node upgrade that begins."""
-    if order.check_only:
-        return
-    store, operating = cluster.store, {node.id for node in cluster.operating()}
-    record = store.verified_record
-    member = store.state.members.get(name) if record is not None else None
-    judging.check_turn_step(
-        name, order.progress, observer.ended, member, operates=name in operating
-    )
-    if order.progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
-        rollout = store.state.record.rollout if store.state.record is not None else None
-        running = {host.name for host in cluster.hosts.values() if host.node is not None}
-        down = (running - operating) | {name}
-        budget = rollout.strategy.budget_for(len(store.state.members)) if rollout else len(down)
-        judging.require(invariants.within_budget(down, budget))
 
 
 def _check_moment(cluster: ManualCluster, observer: Observer) -> None:
