@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from peerupgrade.agent.command_line import command_label
 from peerupgrade.agent.command_runs import STEP_PROGRAMS
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
-from peerupgrade.secrecy import masked
 
 _TIMEOUT_S = 60.0
 
@@ -32,7 +32,7 @@ class ActingCommand:
             variables={"PEERUPGRADE_ACTING": version, "PEERUPGRADE_PREVIOUS": previous or ""},
             leaves_program=True,
         )
-        ran.check(masked(f"on_acting_command {self._command!r}"))
+        ran.check(command_label("on_acting_command", self._command))
         self._has_run = True
 
     def before(self, step: RunStep, acting: Callable[[], str | None]) -> RunStep:

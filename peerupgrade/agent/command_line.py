@@ -21,6 +21,11 @@ _NEEDS_SHELL = re.compile(
 _TYPOGRAPHIC = re.compile(r"(?<!\S)[–—](?=\w)|(?<= -c )[“”„‘’]")  # noqa: RUF001
 
 
+def command_label(setting: str, command: str) -> str:
+    """Return how messages name a command: by its setting and its text, without secrets."""
+    return masked(f"{setting} {command!r}")
+
+
 def split_command(where: str, command: str) -> list[str]:
     """Split a command into its arguments as a shell would.
 

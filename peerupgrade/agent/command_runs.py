@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import IO
 from uuid import uuid4
 
-from peerupgrade.agent.command_line import exit_words, split_command
+from peerupgrade.agent.command_line import command_label, exit_words, split_command
 from peerupgrade.agent.descendants import Descendants, StillRunningError
 from peerupgrade.agent.launch import start_program
 from peerupgrade.agent.program_output import Lines
@@ -96,7 +96,7 @@ async def ask_program(
     Raises:
         ConfigError: it cannot be run, failed, timed out, or printed no answer.
     """
-    where, descendants = masked(f"{setting} {command!r}"), Descendants(uuid4().hex)
+    where, descendants = command_label(setting, command), Descendants(uuid4().hex)
     argv = split_command(where, command)
     with _output_file() as output, _output_file() as errors:
         process = await start_program(
@@ -155,7 +155,7 @@ class StepPrograms:
         Raises:
             ConfigError: it cannot be run, timed out, or processes of an earlier step still run.
         """
-        where, descendants = masked(f"{setting} {command!r}"), Descendants(uuid4().hex)
+        where, descendants = command_label(setting, command), Descendants(uuid4().hex)
         argv = split_command(where, command)
         await self._end_earlier()
         with self._recorded(where, descendants.name) as note, _output_file() as output:

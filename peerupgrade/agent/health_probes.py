@@ -15,12 +15,12 @@ from urllib.parse import urlsplit
 import msgspec
 
 from peerupgrade.adapters.listening import ListeningSockets
+from peerupgrade.agent.command_line import command_label
 from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.program.health_checks import HealthCheck
-from peerupgrade.secrecy import masked
 from peerupgrade.settings import is_loopback, split_address
 from peerupgrade.texts import decode, plain
 
@@ -215,7 +215,7 @@ async def version_by(setting: str, command: str, timeout_s: float) -> str:
         ConfigError: it cannot be run, failed, or printed something else.
     """
     text = await ask_program(setting, command, timeout_s=timeout_s, answer="the version")
-    return _version_in(text, masked(f"{setting} {command!r}"))
+    return _version_in(text, command_label(setting, command))
 
 
 def _version_in(text: str, where: str) -> str:

@@ -12,7 +12,12 @@ from hashlib import sha256
 from pathlib import Path
 
 from peerupgrade.adapters.listening import ListeningSockets
-from peerupgrade.agent.command_line import check_placeholders, exit_words, split_command
+from peerupgrade.agent.command_line import (
+    check_placeholders,
+    command_label,
+    exit_words,
+    split_command,
+)
 from peerupgrade.agent.descendants import Descendants
 from peerupgrade.agent.handover import AdoptedProcess, RunningProgram
 from peerupgrade.agent.health_probes import until_healthy
@@ -20,7 +25,6 @@ from peerupgrade.agent.launch import start_program
 from peerupgrade.agent.program_output import ProgramOutput
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.secrecy import masked
 
 _VERSION = "{version}"
 SEE_LOG = "see its output in the log"
@@ -136,7 +140,7 @@ class ProgramStarter:
     """
 
     def __init__(self, settings: AgentSettings, node: Path) -> None:
-        self.where = masked(f"run {settings.run!r}")
+        self.where = command_label("run", settings.run)
         self._argv = split_command(self.where, settings.run)
         check_placeholders(self.where, settings.run, "version")
         self.command = sha256(settings.run.encode()).hexdigest()

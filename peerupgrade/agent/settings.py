@@ -9,10 +9,9 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
-from peerupgrade.agent.command_line import split_command
+from peerupgrade.agent.command_line import command_label, split_command
 from peerupgrade.declarations import PATH, Count, Seconds, about, check_all, declarations
 from peerupgrade.errors import ConfigError
-from peerupgrade.secrecy import masked
 from peerupgrade.settings import HTTP, STORE, VERSION
 
 LOG = "Log"
@@ -345,7 +344,7 @@ class AgentSettings:
         for where, url in self._urls():
             _check_url(where, url)
         for where, command in self.commands():
-            split_command(masked(f"{where} {command!r}"), command)
+            split_command(command_label(where, command), command)
 
     def _urls(self) -> Iterator[tuple[str, str]]:
         yield from ((name, getattr(self, name)) for name in DECLARED if name.endswith("_url"))

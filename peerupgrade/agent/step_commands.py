@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import logging
 
-from peerupgrade.agent.command_line import check_placeholders
+from peerupgrade.agent.command_line import check_placeholders, command_label
 from peerupgrade.agent.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, TurnContext
-from peerupgrade.secrecy import masked
 
 log = logging.getLogger("peerupgrade")
 
@@ -27,7 +26,7 @@ def step_commands(settings: AgentSettings) -> TurnSteps:
     for setting in (*(f"{step}_command" for step in STEPS), "is_done_command"):
         command: str = getattr(settings, setting)
         if command:
-            where = masked(f"{setting} {command!r}")
+            where = command_label(setting, command)
             check_placeholders(where, command, "version", others=True)
     return {
         step: (_run_step(settings, step), None if step in _WITHOUT_CHECK else _is_done(settings))

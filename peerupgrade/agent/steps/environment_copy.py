@@ -12,6 +12,7 @@ import os
 import shutil
 from pathlib import Path
 
+from peerupgrade.agent.command_runs import WRITABLE_HINT
 from peerupgrade.errors import ConfigError
 
 _OWN = ".peerupgrade-"  # what the built-in step keeps in the environment
@@ -68,7 +69,7 @@ class EnvironmentCopy:
             reason = error.strerror or str(error)[:200]
             raise ConfigError(
                 f"{self._venv} cannot be copied before the installation ({reason})",
-                hint="free disk space, or let this user write the directory",
+                hint=WRITABLE_HINT,
             ) from error
 
     def restore(self) -> None:

@@ -11,7 +11,7 @@ from cyclopts import Parameter
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.cli.commands import GROUPS, Command
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.terminal.show import print_json
+from peerupgrade.cli.terminal.show import print_value
 from peerupgrade.errors import NotFoundError
 
 
@@ -25,7 +25,7 @@ def schema(
         peerupgrade schema members
         peerupgrade schema upgrade status
     """
-    print_json(schema_of(" ".join(command)))
+    print_value(schema_of(" ".join(command)))
 
 
 def schema_of(words: str) -> dict[str, object]:

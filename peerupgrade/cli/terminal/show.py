@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -23,14 +23,9 @@ _LAST_COLUMN_MIN = 16
 _ROWS_MAX = 60
 
 
-def print_json(value: dict[str, Any]) -> None:
-    """Print JSON for programs."""
-    print(json.dumps(value, indent=2))
-
-
 def print_value(value: object) -> None:
-    """Print a declared value as JSON for programs."""
-    print_json(msgspec.to_builtins(value))
+    """Print a value as JSON for programs."""
+    print(json.dumps(msgspec.to_builtins(value), indent=2))
 
 
 def print_message(text: str) -> None:

@@ -10,7 +10,7 @@ from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.outputs import FoundGate, Gates
-from peerupgrade.cli.terminal.show import print_json, print_table, print_value
+from peerupgrade.cli.terminal.show import print_table, print_value
 from peerupgrade.core.model.schemes import LIST, SCHEMES, Scheme
 from peerupgrade.errors import ExitCode
 from peerupgrade.testing.gates import Gate, Problem, Releases, find_gates
@@ -62,7 +62,7 @@ def gates(
         case "json":
             print_value(Gates([_output(one) for one in found]))
         case "sarif":
-            print_json(_sarif(found))
+            print_value(_sarif(found))
         case "table":
             print_table(
                 ("PLACE", "CALL", "VERSION", "PROBLEM"),
