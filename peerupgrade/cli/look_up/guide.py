@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from typing import Annotated
 
@@ -11,8 +10,6 @@ from cyclopts import Parameter
 from peerupgrade.cli.declare import command
 from peerupgrade.compat.guide import SECTIONS
 from peerupgrade.guide import page, section
-
-_COLUMNS_MAX = 100
 
 
 @command("guide")
@@ -36,11 +33,6 @@ def guide(
     if not sys.stdout.isatty():
         print(text)
         return
-    from rich.console import Console
-    from rich.markdown import Markdown
+    from peerupgrade.guide.terminal import show
 
-    os.environ.setdefault("LESS", "-RFX")  # colours, and no pager for a short page
-    console = Console()
-    console.width = min(console.width, _COLUMNS_MAX)
-    with console.pager(styles=not console.no_color):
-        console.print(Markdown(text))
+    show(text)
