@@ -1,6 +1,7 @@
 """Programs for release 0.1.0 work, and are told today's names."""
 
 import dataclasses
+import pickle
 
 import pytest
 import pytest_asyncio
@@ -8,6 +9,7 @@ import pytest_asyncio
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.compat.names import step_method
+from peerupgrade.runtime.program.turn_callbacks import with_timeout
 
 
 @pytest_asyncio.fixture
@@ -89,3 +91,16 @@ def test_steps_of_a_package():
     with renamed("Plain.look", "is_done"):
         assert step_method(Plain(), "is_done")(5) == 5
     assert step_method(object(), "is_done") is None
+
+
+@pytest.mark.asyncio
+async def test_a_step_can_send_its_context_to_another_process():
+    """Process pools and job queues pickle their arguments."""
+    context = peerupgrade.TurnContext("restart", "2.0", "1.0", 1, task="reboot")
+
+    def send(given):
+        received = pickle.loads(pickle.dumps(given))
+        received.report_wait("nobody receives this")
+        assert received == context
+
+    await with_timeout(send, "restart", 120)(context)

@@ -47,6 +47,10 @@ class TurnContext:
     report_wait: Callable[[str], None] = field(default=_ignore, compare=False, repr=False)
     task: str = ""
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle it without `report_wait`, which works only in this process."""
+        return type(self), (self.step, self.version, self.before, self.attempt, _ignore, self.task)
+
 
 RunStep: TypeAlias = Callable[[TurnContext], Awaitable[str | None] | str | None]
 IsStepDone: TypeAlias = Callable[[TurnContext], Awaitable[bool | None] | bool | None]
