@@ -26,6 +26,7 @@ from peerupgrade.api.structs import conversion, members, requests, status, upgra
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
+from peerupgrade.compat.guide import with_old_headings
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
 from peerupgrade.core.messages.replies import Done, Reply, Resolved
@@ -102,11 +103,11 @@ class Handlers:
 
     @_answers(Contract.guide)
     async def _guide(self, _: NoParameters) -> str:
-        return await asyncio.to_thread(html_page, "index", "guide/")
+        return with_old_headings("index", await asyncio.to_thread(html_page, "index", "guide/"))
 
     @_answers(Contract.guide_page)
     async def _guide_page(self, request: requests.GuidePage) -> str:
-        return await asyncio.to_thread(html_page, request.topic)
+        return with_old_headings(request.topic, await asyncio.to_thread(html_page, request.topic))
 
     @_answers(Contract.ui)
     async def _ui(self, _: NoParameters) -> str:

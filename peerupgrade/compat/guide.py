@@ -1,4 +1,4 @@
-"""Old pages of the guide."""
+"""Old pages and headings of the guide."""
 
 from __future__ import annotations
 
@@ -29,3 +29,58 @@ SECTIONS: Mapping[str, str] = {
     "versions": "guarantees#how-versions-are-compared",
     "words": "guarantees#words",
 }
+
+# Page -> heading that has the text today -> old headings. "" is the beginning of the page.
+HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
+    "architecture": {"": ("the-way-of-one-input",), "tests-and-benchmarks": ("work-on-it",)},
+    "deploy": {"": ("many-machines-over-ssh", "containers-on-one-machine", "checklist")},
+    "embedding": {"": ("steps-of-your-own",), "frameworks": ("in-a-web-service",)},
+    "first-cluster": {
+        "": ("start-two-nodes", "what-the-options-mean"),
+        "upgrade-the-nodes": ("upgrade-them",),
+        "begin-again": ("next",),
+    },
+    "index": {"": ("learn-it", "do-it", "understand-it", "look-it-up")},
+    "kubernetes": {
+        "": ("how-the-program-learns-the-acting-version",),
+        "upgrade": ("what-happens-to-a-pod",),
+        "if-a-pod-does-not-come-back": ("roll-back",),
+    },
+    "programs": {
+        "": ("let-the-agent-run-it", "examples-in-the-repository"),
+        "how-commands-run": ("what-they-print", "processes-that-try-to-stay"),
+        "steps-of-a-node-upgrade": ("built-in-steps",),
+    },
+    "rollouts": {
+        "": ("all-options", "intervene", "what-you-can-rely-on"),
+        "choose-the-time": ("only-at-night",),
+        "keep-a-rollback-possible": ("keep-the-way-back-open", "try-the-new-behaviour-first"),
+    },
+    "services": {
+        "upgrade-three-copies": (
+            *("the-service", "the-load-balancer", "the-agents", "start-everything"),
+            *("upgrade", "a-broken-release", "on-real-machines"),
+        ),
+    },
+    "shared-data": {"": ("rehearse-it",)},
+    "store": {
+        "": ("one-server", "sentinel", "redis-cluster", "tls", "lock-servers", "several-clusters"),
+    },
+    "testing": {
+        "random-orders-of-events": ("let-a-seed-draw-the-orders", "what-it-finds"),
+        "two-releases-that-cannot-be-imported-together": ("programs-that-speak-over-the-network",),
+    },
+    "troubleshooting": {
+        "during-a-rollout": ("the-upgrade-does-not-finish",),
+        "when-a-node-starts": ("a-node-does-not-start", "two-nodes-two-clusters"),
+    },
+}
+
+
+def with_old_headings(topic: str, html: str) -> str:
+    """Add anchors to a rendered page, so that links to its old headings arrive."""
+    for heading, old in HEADINGS.get(topic, {}).items():
+        anchors = "".join(f'<span id="{name}"></span>' for name in old)
+        opening = f' id="{heading}">' if heading else "<main>"
+        html = html.replace(opening, opening + anchors, 1)
+    return html
