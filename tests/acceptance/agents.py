@@ -14,6 +14,7 @@ import psutil
 from peerupgrade.cli import main
 from peerupgrade.errors import ExitCode
 from tests.support.fork_server import Command
+from tests.support.parsing import parse_repetitions_once
 from tests.support.process import send_signal
 from tests.support.waiting import eventually
 
@@ -41,6 +42,7 @@ class Agents:
         monkeypatch.setenv("XDG_RUNTIME_DIR", str(directory / "run"))
         monkeypatch.setenv("XDG_STATE_HOME", str(directory / "state"))
         monkeypatch.setenv("PYTHONPATH", str(Path.cwd()))
+        parse_repetitions_once(monkeypatch)
         self.settings = {
             "STORE": store,
             "LOCK_TTL_S": "1.5",

@@ -110,12 +110,18 @@ class Command:
 
 def serve(address):
     """Fork for each connection."""
+    import encodings.idna  # noqa: F401
+
+    import uvloop  # noqa: F401
+
     import peerupgrade.agent.agent  # noqa: F401
     import peerupgrade.cli.commands as commands
+    from tests.support.parsing import prepare_options_of_node
 
     for group in commands.GROUPS.values():
         for command in group:
             __import__(f"peerupgrade.cli.{command.run.partition(':')[0]}")
+    prepare_options_of_node()
     gc.freeze()  # or each fork would scan, and thereby copy, all that was imported
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     with socket.socket(socket.AF_UNIX) as server:
