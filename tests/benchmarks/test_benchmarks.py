@@ -1,5 +1,6 @@
 """The benchmark runner, and a short run of each benchmark."""
 
+import gc
 import json
 import re
 from contextlib import AsyncExitStack
@@ -15,6 +16,13 @@ from benchmarks.gossip import _all_failed, _counts, _our_changes, our_cluster
 from benchmarks.results import chance, compare, keep
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.loadtest.crowd import form, store_place
+
+
+@pytest.fixture(autouse=True, scope="module")
+def frozen_heap():
+    """Benchmarks collect garbage before each measurement; it need not scan earlier tests' data."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)
@@ -100,7 +108,7 @@ MEASURED = {
         ("collections", ["--scale", "0.02"]),
         ("gossip_packets", ["--scale", "0.01"]),
         ("migration", ["--scale", "0.002"]),
-        ("partitions", ["--scale", "0.01"]),
+        ("partitions", ["--scale", "0.01", "--trials", "1"]),
         ("plan", ["--scale", "0.1"]),
         ("scale", ["--nodes", "10,50", "--scale", "0.1"]),
         ("simulator", ["--scale", "0.01"]),

@@ -77,9 +77,12 @@ class Cluster:
         await self.nodes.pop(name).kill()
 
     async def until(self, reached, within_s=120):
+        """Poll until a condition holds; less often if that takes seconds."""
+        interval_s = 0.02
         async with asyncio.timeout(within_s):
             while not await reached():
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(interval_s)
+                interval_s = min(interval_s * 1.05, 0.1)
 
     async def record(self):
         (node, *_) = self.nodes.values()

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from markdown_it import MarkdownIt
@@ -28,9 +29,10 @@ class Block:
         return found[1] if found else ""
 
 
+@cache
 def blocks(page):
     """Return the code blocks of a page, in order, then the programs that it refers to."""
-    tokens = MarkdownIt("commonmark").parse(PAGES[page].read_text())
+    tokens = MarkdownIt("commonmark").disable("inline").parse(PAGES[page].read_text())
     shown = [Block(token.info, token.content) for token in tokens if token.type == "fence"]
     files = sorted(_EXAMPLES[page].glob("*.py")) if page in _EXAMPLES else []
-    return shown + [Block("python", f"# {file.name}\n{file.read_text()}") for file in files]
+    return (*shown, *(Block("python", f"# {file.name}\n{file.read_text()}") for file in files))
