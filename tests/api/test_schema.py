@@ -16,8 +16,13 @@ pytest.importorskip("schemathesis")
 CONFIG = Path(__file__).with_name("schemathesis.toml")
 
 
+# The phase "coverage" tries every boundary of every field: thousands of requests.
+@pytest.mark.parametrize(
+    "phases",
+    ["examples,fuzzing", pytest.param("examples,coverage,fuzzing", marks=pytest.mark.trial)],
+)
 @pytest.mark.asyncio
-async def test_the_node_does_what_its_document_says(tmp_path):
+async def test_the_node_does_what_its_document_says(tmp_path, phases):
     settings = peerupgrade.Settings(
         name="a",
         installed="2.0",
@@ -32,6 +37,7 @@ async def test_the_node_does_what_its_document_says(tmp_path):
         url = await node.serve()
         command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", CONFIG]
         command += ["run", f"{url}/openapi.json", "-H", "Authorization: Bearer secret"]
+        command += ["--phases", phases]
         # This operation comes last: with the most partitions, every later request takes seconds.
         for which in ("--exclude-path", "--include-path"):
             run = await asyncio.create_subprocess_exec(

@@ -129,10 +129,11 @@ class _EnoughError(Exception):
     """The search has seen enough worlds."""
 
 
+@pytest.mark.parametrize("states", [100, pytest.param(500, marks=pytest.mark.trial)])
 @pytest.mark.parametrize("config", explorer.WORLDS.values(), ids=explorer.WORLDS)
-def test_every_cluster_of_the_command_can_be_explored(config):
+def test_every_cluster_of_the_command_can_be_explored(config, states):
     def end_soon(result, _ahead):
-        if result.states > 500:
+        if result.states > states:
             raise _EnoughError
 
     with suppress(_EnoughError):

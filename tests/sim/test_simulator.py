@@ -23,6 +23,12 @@ from tests.support.waiting import wait_until
 SEEDS = range(475, 625)  # they exercise every check; `peerupgrade sim` runs any number
 
 
+def test_the_first_seeds_keep_the_invariants_and_converge():
+    outcomes = list(run_seeds(SEEDS[:30], nodes=5, processes=2))
+    assert [(one.seed, one.problem) for one in outcomes] == [(seed, "") for seed in SEEDS[:30]]
+
+
+@pytest.mark.trial
 def test_every_seed_keeps_the_invariants_and_converges():
     campaign = Campaign()
     for outcome in run_seeds(SEEDS, nodes=5, processes=2):
