@@ -10,6 +10,9 @@ from hypothesis import settings
 from peerupgrade import secrecy
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.agent.signals import release_signals
+from tests.support.environment import allow_downloads, isolate
+
+isolate()
 
 # Unless a test names another server, it starts the one that is installed with peerupgrade, so that
 # tests do the same on every machine.
@@ -45,6 +48,13 @@ def pytest_collection():
     finally:
         gc.enable()
         gc.freeze()
+        gc.set_threshold(20_000)  # few objects of tests live that long
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    """Trials install packages; other tests stay on this machine."""
+    allow_downloads(allowed=item.get_closest_marker("trial") is not None)
 
 
 @pytest.fixture(autouse=True)
