@@ -187,9 +187,8 @@ SERVERS = {
 async def test_known_servers_take_over(agents, server):
     pytest.importorskip(server)
     (agents.directory / "application.py").write_text(APPLICATION)
-    command = (
-        f"env RELEASE={{version}} PYTHONPATH={agents.directory} {sys.executable} {SERVERS[server]}"
-    )
+    variables = f"RELEASE={{version}} PYTHONPATH={agents.directory}"
+    command = f"env {variables} '{sys.executable}' {SERVERS[server]}"
     async with serving(agents, run=command) as load:
         code, _, said = await upgrade(agents, "2.0")
         assert code == ExitCode.OK, said

@@ -87,7 +87,7 @@ async def test_what_a_step_prints_is_there_while_it_runs(monkeypatch, tmp_path):
         "print('ends')"
     )
     (tmp_path / "step.py").write_text(script)
-    command = f"{sys.executable} {tmp_path}/step.py"
+    command = f"'{sys.executable}' {tmp_path}/step.py"
     running = asyncio.create_task(
         StepPrograms().run("install_command", command, timeout_s=30, variables={})
     )

@@ -21,7 +21,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.asyncio
 
 CONTEXT = TurnContext("verify", "2.0", "1.0", 1)
-RUN = f"{sys.executable} -c 'import time; time.sleep(60)'"
+RUN = f"'{sys.executable}' -c 'import time; time.sleep(60)'"
 
 
 class Away:
@@ -263,7 +263,7 @@ time.sleep(60)
 async def finishing(tmp_path, node, run="{}"):
     """A server that finishes its requests on SIGQUIT only."""
     (tmp_path / "server.py").write_text(FINISHES)
-    run = run.format(f"{sys.executable} {tmp_path}/server.py")
+    run = run.format(f'"{sys.executable}" {tmp_path}/server.py')
     # Programs would ignore the signal if the tests do, as when a shell runs them in the background.
     before = signal.signal(signal.SIGQUIT, signal.SIG_DFL)
     try:

@@ -261,7 +261,7 @@ def test_an_output_that_cannot_be_written_is_no_bug():
 
 def test_a_command_needs_no_output():
     """Some schedulers start commands without one."""
-    words = f"{sys.executable} -m peerupgrade settings >&-"
+    words = f"'{sys.executable}' -m peerupgrade settings >&-"
     done = subprocess.run(["sh", "-c", words], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 

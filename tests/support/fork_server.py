@@ -23,7 +23,9 @@ from pathlib import Path
 
 from tests.support.waiting import wait_until
 
-CLIENT = """#!{python} -IS
+# The first line of a script cannot name an interpreter with a space in its path.
+CLIENT = """#!/bin/sh
+"exec" "{python}" "-IS" "$0" "$@"
 import json, os, signal, socket, sys
 server = socket.socket(socket.AF_UNIX)
 server.connect({address!r})
