@@ -211,11 +211,11 @@ class Crowd:
         """Send the same request to all processes."""
         return await ask_all(self.workers, do, **what)
 
-    async def install(self, names: Sequence[str], version: str) -> float:
-        """Install a version on some nodes; return the time of the last installation."""
+    async def install(self, names: Sequence[str], version: str, quiet_s: float = 0.0) -> float:
+        """Install a version on some nodes; see `NodeWorker.install`."""
         async with self.limit(f"were admitted with {version}"):
             moments = [
-                await worker.ask("install", names=own, version=version)
+                await worker.ask("install", names=own, version=version, quiet_s=quiet_s)
                 for worker in self.workers
                 if (own := [name for name in worker.names if name in names])
             ]

@@ -257,10 +257,11 @@ class NodeWorker:
             one is not None and str(one.data) == version and one.upgrade is None for one in records
         )
 
-    async def install(self, names: list[str], version: str) -> float:
+    async def install(self, names: list[str], version: str, quiet_s: float = 0.0) -> float:
         """Install a version on nodes, in groups; return the time of the last group.
 
         Without groups, many nodes on one machine would delay each other until the store seems dead.
+        It returns after `quiet_s`, because the caller would take a processor from the raise.
         """
         for at in range(0, len(names), _PORTION):
             some = names[at : at + _PORTION]
@@ -271,6 +272,7 @@ class NodeWorker:
                 self.nodes[name].installed_changed(version)
             if len(names) > _PORTION:
                 await self._until_all(lambda notes: "admitted" in notes.marks[version], some)
+        await asyncio.sleep(quiet_s)
         return began_s
 
     async def marks(self, version: str) -> dict[str, dict[str, float]]:
