@@ -8,7 +8,7 @@ from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.messages.broadcasts import MasterHeartbeat, MemberChanged
+from peerupgrade.core.messages.broadcasts import FloorAcknowledged, MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import (
     CallStore,
     Emit,
@@ -53,6 +53,24 @@ def began(view, steps=None, **settings):
 
 def requested(effects):
     return [effect.request for effect in effects if isinstance(effect, CallStore)]
+
+
+@pytest.mark.parametrize("order", [list, reversed])
+def test_a_floor_is_decided_once_however_many_members_acknowledge_it(order, monkeypatch):
+    ids = [f"n{number}" for number in range(400)]
+    raising = record(
+        "1.0", floor=V("2.0"), floor_revision=9, revision=9, upgrade=UpgradeInProgress("1.0", 0)
+    )
+    members = [member(name, "2.0", acknowledged_revision=5) for name in ids]
+    master, _ = began(snapshot(raising, *members))
+    decisions, decide = [], Master.decide
+    monkeypatch.setattr(Master, "decide", lambda *given: decisions.append(1) or decide(*given))
+    effects = []
+    for one in order(members):
+        message = FloorAcknowledged(one.id, one.incarnation, raising.epoch, 9)
+        effects += master.receive_members(0.0, [message])
+    assert [commit.kind for commit in requested(effects)] == ["raised"]
+    assert len(decisions) == 1
 
 
 def test_it_subscribes_then_reads_then_decides():
