@@ -6,8 +6,11 @@ from collections import Counter
 import pytest
 
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.member_changes import with_changes
+from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
@@ -154,6 +157,22 @@ def test_work_follows_the_changes_not_the_size_of_the_cluster(work, options):
     lines = {}
     for size in (200, 2_000):
         before, after = halfway(size, **options)
+        decide_all(before)  # only the master has a snapshot to be scraped
         work(before)
         lines[size] = lines_run(work, after)
+    assert lines[2_000] <= 1.1 * lines[200]
+
+
+def test_a_scrape_after_a_read_of_the_store_looks_only_at_changed_members():
+    lines = {}
+    for size in (200, 2_000):
+        before, after = halfway(size)
+        master = Master(Timers())
+        master.begin(0.0, before.record.epoch, "token", True)
+        master.snapshot = before
+        decide_all(before)
+        scrape(before)
+        (read,) = master.members_subscribed(0.0)
+        master.replied(0.0, read.call, SnapshotRead(replace(after)))
+        lines[size] = lines_run(scrape, master.snapshot)
     assert lines[2_000] <= 1.1 * lines[200]

@@ -79,7 +79,8 @@ def rollout_blockers(
         until_ms = probation_ends_at_ms(record)
         if record.probation is not None and until_ms:
             yield reasons.on_probation(record.probation, until_ms, now_ms)
-    following = next_candidate(snapshot, now_ms, unreachable)
+    has_room = len(rollout.turns) < rollout_budget(snapshot)  # else the turns are the reason
+    following = next_candidate(snapshot, now_ms, unreachable) if has_room else None
     if following is not None:
         yield from _no_slot(snapshot, rollout, following, now_ms, unreachable)
 
@@ -186,9 +187,9 @@ def _is_sampling(health: Health) -> bool:
 
 def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]) -> list[Member]:
     """Return upgraded members that are unhealthy or unreachable: resuming would not help."""
-    if rollout.rollback or rollout.aborted:
-        return []
     troubled = unhealthy_names(snapshot).union(unreachable)
+    if rollout.rollback or rollout.aborted or not troubled:
+        return []
     return groups.by_name(snapshot, troubled & upgraded_names(snapshot))
 
 

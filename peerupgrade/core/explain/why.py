@@ -43,13 +43,16 @@ def find_blockers(
     record = snapshot.record
     rollout = record.rollout if record is not None and snapshot.verified else None
     if record is None or rollout is None:
-        return _without_rollout(snapshot, now_ms, frozenset())
+        return _without_rollout(snapshot, now_ms)
     handled = names_in_turn(snapshot) | pending_names(snapshot)
     if rollout.rollback or rollout.downgrade:
         expected: AbstractSet[str] = snapshot.members.keys()
     else:  # a task installs nothing
         expected = rollout.rolling_back_set | (frozenset() if rollout.task else handled)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
+    found = _without_rollout(snapshot, now_ms, expected, handled)
+    if not found:
+        return shown
     unhealthy = {blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)}
     known = set(shown)
 
@@ -64,14 +67,18 @@ def find_blockers(
         # A freeze, for example, is known to both.
         return is_handled(blocker) or blocker.code.has(Trait.OF_ROLLOUT) or blocker in known
 
-    found = _without_rollout(snapshot, now_ms, expected)
     return [*shown, *(blocker for blocker in found if not is_covered(blocker))]
 
 
-def _without_rollout(snapshot: Snapshot, now_ms: int, expected: AbstractSet[str]) -> list[Blocker]:
-    """Return the reasons that are not the rollout's own; `expected`: see `version_blockers`."""
+def _without_rollout(
+    snapshot: Snapshot,
+    now_ms: int,
+    expected: AbstractSet[str] = frozenset(),
+    excused: AbstractSet[str] = frozenset(),
+) -> list[Blocker]:
+    """Return the reasons that are not the rollout's own; arguments as for `all_blockers`."""
     found, record = drained_blockers(snapshot), snapshot.record
-    found += all_blockers(snapshot, now_ms, expected)
+    found += all_blockers(snapshot, now_ms, expected, excused)
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)
         found += [contracted_early(record, member) for member in early]
@@ -121,7 +128,7 @@ def merge_blockers(
         own: by the node.
         is_in_turn: whether the node is down for its upgrade, about which the rollout says more.
     """
-    named = {(blocker.code, blocker.subject) for blocker in known}
+    named = {(blocker.code, blocker.subject) for blocker in known} if own else ()
     if is_in_turn:
         own = [blocker for blocker in own if blocker.code is not suspended.code]
     return [*known, *(blocker for blocker in own if (blocker.code, blocker.subject) not in named)]

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
 from peerupgrade.core.data.moving import MoveWatch
@@ -304,6 +304,8 @@ class Master:
     def _with_later_changes(self, snapshot: Snapshot) -> Snapshot:
         """Apply what was broadcast after the store had been read, but arrived before the reply."""
         known = self.snapshot
+        if known is not None:  # most members are the same, and need not be classified again
+            snapshot = known.updated(**asdict(snapshot))
         changed, self.changes = with_changes(snapshot, self.changes), ()
         if changed is None:
             self._stale, changed = True, snapshot

@@ -10,11 +10,11 @@ holds until one of them changes.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from itertools import compress
-from operator import is_not
+from operator import is_not, ne
 from typing import Any, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
@@ -44,16 +44,14 @@ class _Grouping:
     def move(self, group_of: Mapping[str, Any]) -> None:
         """Put members into other groups. Earlier results stay as they were."""
         moved = defaultdict[Any, list[str]](list)  # into each group, or out of it
-        for name, group in group_of.items():
-            before = self.group_of.get(name)
-            if group != before:
-                moved[before].append(name)
-                moved[group].append(name)
+        has_moved = map(ne, group_of.values(), map(self.group_of.get, group_of))
+        for name in compress(group_of, has_moved):
+            moved[self.group_of.get(name)].append(name)
+            moved[group_of[name]].append(name)
         self.group_of |= group_of
-        moved.pop(None, None)
         groups = dict(self.groups)
-        for group, names in moved.items():
-            if now := frozenset(names).symmetric_difference(groups.pop(group, _NOBODY)):
+        for group in filter(None, moved):
+            if now := frozenset(moved[group]).symmetric_difference(groups.pop(group, _NOBODY)):
                 groups[group] = now
         self.groups = groups
 
@@ -65,8 +63,8 @@ def grouped(
 
     Args:
         snapshot: of the store.
-        classify: returns the group of a member; None: it is in none. A function of a module, not a
-            closure: it is the key under which the groups are kept.
+        classify: returns the group of a member; a false value: it is in none. A function of a
+            module, not a closure: it is the key under which the groups are kept.
         terms: its first arguments. When they change, all members are classified again.
     """
     known: _Grouping | None = snapshot.kept.get(classify)
@@ -89,8 +87,12 @@ def _differences(
     """
     members, last = snapshot.members, snapshot.kept.get(_differences)
     if last is None or last[0] is not before or last[1] is not members:
-        changed = compress(members, map(is_not, members.values(), map(before.get, members)))
-        found = list(changed), dict.fromkeys(before.keys() - members.keys())
+        if list(members) == list(before):  # as usual; this spares thousands of lookups
+            earlier: Iterable[Member | None] = before.values()
+            gone = {}
+        else:
+            earlier, gone = map(before.get, members), dict.fromkeys(before.keys() - members.keys())
+        found = list(compress(members, map(is_not, members.values(), earlier))), gone
         last = snapshot.kept[_differences] = (before, members, found)
     return last[2]
 

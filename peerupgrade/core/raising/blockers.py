@@ -65,13 +65,17 @@ def has_raise_ahead(snapshot: Snapshot) -> bool:
     return record is not None and bool(record.acting and lowest and lowest > record.acting)
 
 
-def raise_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
+def raise_blockers(
+    snapshot: Snapshot, now_ms: int, excused: AbstractSet[str] = frozenset()
+) -> list[Blocker]:
     """Return everything that blocks a raise of the acting version.
 
     The list is also empty if there is nothing to raise to: compare `lowest_installed` with the
-    acting version.
+    acting version. `excused` names members that are not shown for being away.
     """
-    return list(_raise_blockers(snapshot, now_ms, _blocking_members(snapshot)))
+    away = groups.by_membership(snapshot).get(MembershipState.AWAY, frozenset())
+    shown = groups.by_name(snapshot, blocking_names(snapshot) - (away & excused))
+    return list(_raise_blockers(snapshot, now_ms, shown))
 
 
 @once_for_each
@@ -90,7 +94,9 @@ def blocking_names(snapshot: Snapshot) -> frozenset[str]:
 
 def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) -> bool:
     return (
-        _must_acknowledge(record, member)  # first, because a raise begins so for all members
+        # These two spare the texts: they hold for many members in a raise, and in a rollout.
+        _must_acknowledge(record, member)
+        or member.membership is MembershipState.AWAY
         or _must_confirm(record, member)
         or _has_unhealthy_program(member)
         or bool(_member_blockers(member, record, target))
@@ -390,11 +396,15 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
 
 
 def all_blockers(
-    snapshot: Snapshot, now_ms: int, expected: AbstractSet[str] = frozenset()
+    snapshot: Snapshot,
+    now_ms: int,
+    expected: AbstractSet[str] = frozenset(),
+    excused: AbstractSet[str] = frozenset(),
 ) -> list[Blocker]:
     """Return every blocker in the store's state except those of a rollout; see `explain/why`.
 
-    The list is empty if nothing is unfinished. `expected`: as for `version_blockers`.
+    The list is empty if nothing is unfinished. `expected`: as for `version_blockers`; `excused`:
+    as for `raise_blockers`.
     """
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:
@@ -410,4 +420,5 @@ def all_blockers(
         # A member that joined after the raise had settled may not have confirmed yet.
         others = settle_blockers(snapshot) + program_blockers(snapshot)
         return hooks + _data_blockers(snapshot, record, now_ms) + others
-    return versions + raise_blockers(snapshot, now_ms) + withdrawal_blockers(snapshot) + hooks
+    raising = raise_blockers(snapshot, now_ms, excused)
+    return versions + raising + withdrawal_blockers(snapshot) + hooks

@@ -75,7 +75,7 @@ def reason(
     return declare
 
 
-class Blocker(Struct, frozen=True):
+class Blocker(Struct, frozen=True, gc=False):
     """A reason why something has not finished.
 
     Attributes:

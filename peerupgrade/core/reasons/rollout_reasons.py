@@ -206,7 +206,7 @@ def turn_step(
     if progress.is_abandoned(turn):
         returns = f"gets {progress.before} back" if turn.restores else "returns with what it has"
         evidence += f"; this upgrade was abandoned, and the node {returns}"
-    return replace(found, evidence=evidence)
+    return found if evidence is found.evidence else replace(found, evidence=evidence)
 
 
 def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> Blocker:

@@ -27,7 +27,7 @@ def slot_request(
 ) -> TakeSlot | ReturnSlot | None:
     """Return the next slots to take or return, if any; arguments as for `rollout_decision`."""
     record = snapshot.record
-    if record is None or not snapshot.verified:
+    if record is None or not (record.rollout or snapshot.slots) or not snapshot.verified:
         return None
     rollout, members = record.rollout, next_members(snapshot, now_ms, unreachable)
     if members and should_hand_over(snapshot, now_ms, unreachable):
