@@ -66,6 +66,14 @@ async def test_the_answer_to_a_cancelled_request_is_dropped(server):
         assert gone.cancelled()
 
 
+async def test_the_answer_to_a_posted_command_reaches_nobody(server):
+    async with line_to(server.url) as line:
+        line.post("SET", "k", "posted")
+        line.post("NONSENSE")
+        assert await line.ask("GET", "k") == "posted"
+        line.post("PING")  # and it is still pending when the line is closed
+
+
 async def test_invalid_utf8_is_no_error(server):
     async with line_to(server.url) as line:
         assert await line.ask("ECHO", b"\xff!") == "\ufffd!"

@@ -96,7 +96,7 @@ class StoreClient:
     def post(self, *command: Arg) -> None:
         """Send a command if the line is open, without waiting for the reply."""
         if (line := self.open_line) is not None:
-            line.begin(*command)
+            line.post(*command)
 
     async def begin(self, doing: str) -> Shared:
         """Begin a request; `end` must follow."""

@@ -50,6 +50,8 @@ class Line(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._pending: deque[tuple[float, asyncio.Future[Any]]] = deque()  # with their deadlines
         self._timer: asyncio.TimerHandle | None = None  # for the first deadline
+        self._ignored = self._loop.create_future()  # stands for the replies to `post`
+        self._ignored.cancel()
         self._closed = asyncio.Event()
         self._transport: asyncio.Transport
         self._receivers: dict[str, list[Receive]] = {}  # by channel
@@ -74,6 +76,15 @@ class Line(asyncio.Protocol):
         """
         self._send(_pack(command))
         return self._expect_reply()
+
+    def post(self, *command: Arg) -> None:
+        """Send a command whose reply is ignored, and has no deadline until another command has.
+
+        Raises:
+            OSError, ProtocolError: the line is lost.
+        """
+        self._send(_pack(command))
+        self._pending.append((self._loop.time() + self._timeout_s, self._ignored))
 
     def begin_all(self, *commands: Sequence[Arg]) -> list[asyncio.Future[Any]]:
         """Send commands together, which takes no longer than one; otherwise as `begin`."""
