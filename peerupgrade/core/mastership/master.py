@@ -409,8 +409,9 @@ class Master:
         """
         record = snapshot.record
         if record is not None and self.acknowledged:
-            floor = (record.epoch, record.floor_revision)
-            newest = (one for one in self.acknowledged if (one.epoch, one.floor_revision) >= floor)
+            # Those of a raise that is over need not be looked at again.
+            floor = (record.epoch, record.floor_revision + (not record.is_raising))
+            newest = [one for one in self.acknowledged if (one.epoch, one.floor_revision) >= floor]
             self.acknowledged = tuple(newest)
             self.snapshot = with_acknowledgements(snapshot, self.acknowledged)
 

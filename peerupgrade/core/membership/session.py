@@ -571,15 +571,14 @@ class Membership:
         That happens if the store lost the registration while the node was unable to attach (R17).
         """
         record = self.view.record if self.view else None
-        if record is None or record.data is None or self.operating is None:
+        operating = self.operating
+        if record is None or record.data is None or operating is None or record.data <= operating:
             return []
         if (  # mutant: R17d
             self.persisted_state.record is not None
             and record.acting_order < self.persisted_state.record.acting_order
         ):
             return []  # the store has lost a downgrade, which this node restores
-        if record.data <= self.operating:
-            return []
         self.registration.end()
         reason = f"the cluster settled at {record.data} without it"
         return self._suspend(NodeState.SUSPENDED, reason)
@@ -728,7 +727,8 @@ class Membership:
         if self.saving:
             self.disk.save_later(record)
             return []
-        known, state = self.persisted_state, self._with_record(self.persisted_state, record)
+        known = self.persisted_state
+        state = self._with_record(known, record)
         if state == known:
             return []
         if self.operating == record.acting and only_announces_raise(known.record, record):
