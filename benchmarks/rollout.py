@@ -37,7 +37,7 @@ GOALS = (
 _PERCENT = 10
 _FEW, _TRIALS = 10, 5
 _MASTER = "master"
-_POLL_S = 0.5
+_POLL_S, _SCRAPE_S = 0.05, 0.5
 _LEASE = {"lock_ttl_s": 5.0}
 
 
@@ -107,9 +107,12 @@ async def _rollout(place: StorePlace, nodes: int, metrics_ms: list[float]) -> di
         cpu_s, sent = await made[0].ask("cpu_s"), await place.sent_bytes()
         began_s = time.monotonic()
         await ask("start_rollout", version="2.0", percent=_PERCENT)
+        scrape_s = began_s
         async with crowd.limit("were upgraded"):
             while not await made[0].ask("complete", version="2.0"):
-                metrics_ms.append(1000 * await ask("metrics_s"))
+                if time.monotonic() >= scrape_s:
+                    metrics_ms.append(1000 * await ask("metrics_s"))
+                    scrape_s = time.monotonic() + _SCRAPE_S
                 await asyncio.sleep(_POLL_S)
         took_s = time.monotonic() - began_s
         return {
