@@ -187,7 +187,8 @@ class RedisStore:
         )
         self._keys = Keys(cluster)
         self._control_keys = self._keys.control
-        self._channels = (self._keys.record_channel, self._keys.members_channel)
+        self._record_channel = self._keys.record_channel
+        self._members_channel = self._keys.members_channel
         self._replicas = Replicas(min_replicas, wait_ms)
         self.client = connect(timeout_s=timeout_s)
         # Its timeout includes the WAIT.
@@ -248,7 +249,7 @@ class RedisStore:
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
         """See `ports`."""
-        self.client.post(b"PUBLISH", self._channels[1], broadcast_to_text(message))
+        self.client.post(b"PUBLISH", self._members_channel, broadcast_to_text(message))
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the history, newest first; each has an `id`.
@@ -323,7 +324,7 @@ class RedisStore:
         known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))
         mark = "" if known is None else mark_of(known)
-        args = (*self._channels, ask, mark)
+        args = (self._record_channel, self._members_channel, ask, mark)
         answer = await line.run(script, names, *args)
         if answer == ["first_format"]:
             if not self._converts:

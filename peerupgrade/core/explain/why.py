@@ -18,12 +18,7 @@ from peerupgrade.core.model.member import CONTRACTED, Member
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.codes import Blocker, Trait
-from peerupgrade.core.reasons.member_reasons import (
-    away,
-    contracted_early,
-    program_unhealthy,
-    suspended,
-)
+from peerupgrade.core.reasons.member_reasons import contracted_early, program_unhealthy, suspended
 from peerupgrade.core.reasons.rollout_reasons import may_need_action, under_way
 from peerupgrade.core.rollout.members import names_in_turn, pending_names
 
@@ -43,21 +38,21 @@ def find_blockers(
     record = snapshot.record
     rollout = record.rollout if record is not None and snapshot.verified else None
     if record is None or rollout is None:
-        return _without_rollout(snapshot, now_ms)
+        return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
     handled = names_in_turn(snapshot) | pending_names(snapshot)
     if rollout.rollback or rollout.downgrade:
         expected: AbstractSet[str] = snapshot.members.keys()
     else:  # a task installs nothing
         expected = rollout.rolling_back_set | (frozenset() if rollout.task else handled)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
-    found = _without_rollout(snapshot, now_ms, expected, handled)
+    found = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
     if not found:
         return shown
     unhealthy = {blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)}
     known = set(shown)
 
     def is_handled(blocker: Blocker) -> bool:
-        if rollout.task and blocker.code is not away.code:
+        if rollout.task:
             return False  # a task installs nothing
         return blocker.code.has(Trait.IN_ROLLOUT) and blocker.subject in handled
 
@@ -70,15 +65,9 @@ def find_blockers(
     return [*shown, *(blocker for blocker in found if not is_covered(blocker))]
 
 
-def _without_rollout(
-    snapshot: Snapshot,
-    now_ms: int,
-    expected: AbstractSet[str] = frozenset(),
-    excused: AbstractSet[str] = frozenset(),
-) -> list[Blocker]:
-    """Return the reasons that are not the rollout's own; arguments as for `all_blockers`."""
-    found, record = drained_blockers(snapshot), snapshot.record
-    found += all_blockers(snapshot, now_ms, expected, excused)
+def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
+    """Add members that are still drained, or whose database was contracted too early."""
+    found, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)
         found += [contracted_early(record, member) for member in early]

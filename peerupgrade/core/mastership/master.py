@@ -402,15 +402,15 @@ class Master:
         )
 
     def _apply_acknowledgements(self, snapshot: Snapshot) -> None:
-        """Apply those of the current floor, and forget earlier ones.
+        """Apply those of the current floor, and forget those of raises that are over.
 
         They are kept, because the copy may be read again. A floor that this master has committed
         can be acknowledged before the reply to its commit.
         """
         record = snapshot.record
         if record is not None and self.acknowledged:
-            # Those of a raise that is over need not be looked at again.
-            floor = (record.epoch, record.floor_revision + (not record.is_raising))
+            oldest = record.floor_revision if record.is_raising else record.floor_revision + 1
+            floor = (record.epoch, oldest)
             newest = [one for one in self.acknowledged if (one.epoch, one.floor_revision) >= floor]
             self.acknowledged = tuple(newest)
             self.snapshot = with_acknowledgements(snapshot, self.acknowledged)

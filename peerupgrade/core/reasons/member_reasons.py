@@ -104,7 +104,7 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
     )
 
 
-@reason("Start it again.", Trait.MEMBER | Trait.IN_ROLLOUT | Trait.PASSING)
+@reason("Start it again.", Trait.MEMBER | Trait.PASSING)
 def away(member: Member) -> Blocker:
     """A member has reported that it does not serve (R19, R26)."""
     predicate = "is away: it is a member that does not serve"
