@@ -1,5 +1,6 @@
 """Groups of members: what is updated from change to change equals what is computed anew."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -7,6 +8,7 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.rollout.members import pending_members
@@ -81,6 +83,19 @@ def test_a_group_that_was_returned_does_not_change_with_a_successor():
     after = groups.by_membership(changed(first, away))
     assert before == {MembershipState.SERVING: {"a", "b"}}
     assert after == {MembershipState.SERVING: {"b"}, MembershipState.AWAY: {"a"}}
+
+
+@pytest.mark.parametrize("changes", [{}, {"task": "restart"}, {"rollback": True}], ids=str)
+def test_only_a_member_that_the_rollout_does_not_handle_is_shown_as_away(changes):
+    members = [
+        member("a", membership=MembershipState.AWAY, turn_progress=at()),
+        member("b", membership=MembershipState.AWAY),
+    ]
+    snapshot = view(*members, rollout=rollout(turn("a"), skipped=("b",), **changes))
+    snapshot = snapshot.updated(
+        record=replace(snapshot.record, upgrade=UpgradeInProgress("1.0", 0))
+    )
+    assert [one.subject for one in find_blockers(snapshot, NOW_MS) if one.code == "away"] == ["b"]
 
 
 def test_few_and_many_names_come_in_natural_order():

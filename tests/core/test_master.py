@@ -73,6 +73,17 @@ def test_a_floor_is_decided_once_however_many_members_acknowledge_it(order, monk
     assert len(decisions) == 1
 
 
+def test_an_acknowledgement_that_arrives_before_its_floor_is_kept():
+    held = record("1.0", upgrade=UpgradeInProgress("1.0", 0), hold=Hold("ann", "look", 1))
+    only = member("a", "2.0", acknowledged_revision=0)
+    master, _ = began(snapshot(held, only))
+    floor = held.revision + 1
+    master.receive_members(0.0, [FloorAcknowledged("a", only.incarnation, held.epoch, floor)])
+    assert not requested(master.decide(0.0))
+    raising = replace(held, hold=None, floor=V("2.0"), revision=floor, floor_revision=floor)
+    assert [commit.kind for commit in requested(master.receive_record(0.0, raising))] == ["raised"]
+
+
 def test_it_subscribes_then_reads_then_decides():
     master = Master(Timers())
     master.begin(0.0, 4, "token", True)
