@@ -173,7 +173,8 @@ class NodeCore:
             record = self.membership.persisted_state.record
             due = self.membership.origin if self.converter.is_due(record) else None
             effects += self.converter.reconcile(now, due, record)
-        if self.gossip is not None:
+        # All nodes switch at once. Gossip learns of it with the next input, usually `Drained`.
+        if self.gossip is not None and type(event) is not Switched:
             effects += self._reconcile_gossip(now, self.gossip)
         return effects
 
@@ -481,7 +482,7 @@ class NodeCore:
             self._gossiped_state = state
             effects += gossip.update_own(now, self._heartbeat(gossip.config.address))
         record = membership.record_for_gossip
-        if record is not None and _replaces(record, gossip.record):
+        if record is not gossip.record and record is not None and _replaces(record, gossip.record):
             effects += gossip.record_applied(now, record, master=False)
         return effects
 

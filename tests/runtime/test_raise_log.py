@@ -36,6 +36,16 @@ async def test_every_node_shows_the_latest_raises(cluster):
     assert (await next(iter(cluster.nodes.values())).operations.raises())[0] == latest
 
 
+async def test_no_node_confirms_before_the_others_of_its_machine_have_switched(cluster):
+    nodes = [await cluster.start(name, "1.0") for name in "abc"]
+    for node in nodes:
+        node.installed_changed("2.0")
+    await nodes[0].wait_migrated("2.0")
+    await cluster.advance(seconds=5)
+    (timeline,) = await nodes[0].operations.raises()
+    assert timeline.switched_ms[-1] < timeline.confirmed_ms[0]
+
+
 async def test_only_the_latest_are_kept(cluster):
     node = await cluster.start("a", "1.0")
     for release in range(2, 27):

@@ -113,6 +113,8 @@ class Application:
 
 
 _PATIENCE_S, _REPEAT_S = 3.0, 60.0
+# A node confirms a switch this much later: other nodes on its machine need the processor to switch.
+_CONFIRM_S = 0.005
 _CHANGE_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
 
 
@@ -149,7 +151,7 @@ class ApplicationRunner:
             case Switch():
                 self._spawn(self._switch(effect))
             case Drain(behaviour, attempt) if self._application.guards.are_drained(behaviour):
-                asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
+                asyncio.get_running_loop().call_later(_CONFIRM_S, self._feed, Drained(attempt))
             case Drain(behaviour, attempt):
                 self._spawn(self._drain(behaviour, attempt))
             case RunHooks():
