@@ -293,6 +293,17 @@ def test_a_record_that_publish_subscribe_delivers_travels_later_and_only_if_no_o
     assert sent_s[lost] < committed_s + 0.02
 
 
+def test_a_record_is_not_relayed_while_the_reply_to_its_successor_is_under_way():
+    made, sent = crowd(5), set()
+    made.on_packet = lambda _name, packet: sent.add(getattr(packet, "record", None))
+    floor, raised = record(revision=7), record(revision=8)
+    made.commit("n000000", floor)
+    for heard in (floor, raised):
+        made.nodes["n000000"].record_received(heard)
+    made.run(made.agenda.now_s + 0.02)
+    assert floor not in sent
+
+
 def test_an_older_or_foreign_record_is_ignored():
     known = record(revision=7)
 

@@ -177,8 +177,8 @@ class Gossip:
         self.record, self._record_s = record, now
         if not master or self.me is None:
             return []
-        wait_s = _RECORD_DELAY_S + _RECORD_DELAY_PER_NODE_S * len(self.roster.present)
-        return [self.timers.set(Timer.RECORD_RELAY, now + wait_s)]
+        due_s = now + _RECORD_DELAY_S + _RECORD_DELAY_PER_NODE_S * len(self.roster.present)
+        return self._wait_if_heard(due_s) or [self.timers.set(Timer.RECORD_RELAY, due_s)]
 
     def record_received(self, record: ClusterRecord) -> None:
         """Note that publish/subscribe has delivered a record to this node."""
@@ -186,10 +186,15 @@ class Gossip:
 
     def broadcast_record(self, now: float) -> list[Effect]:
         """Send the record to relays, because publish/subscribe should have delivered it."""
-        if self.record is not None and self._heard == self.record.order:
-            self._heard = (0, 0)
-            return [self.timers.set(Timer.RECORD_RELAY, now + _HEARD_DELAY_S)]
-        return self._send_to_parts(relays(self._others), (), self.record)
+        waits = self._wait_if_heard(now)
+        return waits or self._send_to_parts(relays(self._others), (), self.record)
+
+    def _wait_if_heard(self, due_s: float) -> list[Effect]:
+        """Postpone the relay once if publish/subscribe has delivered the record, or a later one."""
+        if self.record is None or self._heard < self.record.order:
+            return []
+        self._heard = (0, 0)
+        return [self.timers.set(Timer.RECORD_RELAY, due_s + _HEARD_DELAY_S)]
 
     def relay_record(self, now: float, packet: Packet) -> list[Effect]:
         """Forward a record that was new here, because others will not have it either."""
