@@ -2,15 +2,16 @@
 
 import pytest
 
+from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MasterHeartbeat,
     MemberChanged,
     RecordChanged,
 )
-from peerupgrade.core.messages.effects import CallStore, Persist, SendToMaster
+from peerupgrade.core.messages.effects import CallStore, Persist, SendToMaster, SetTimer, Timer
 from peerupgrade.core.messages.inputs import BroadcastReceived
-from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.replies import Done, SnapshotRead, View
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.runtime.store_copy import StoreCopy
@@ -137,6 +138,68 @@ def test_the_master_forgets_what_was_acknowledged_of_earlier_raises():
     old = FloorAcknowledged("a", 1, FLOOR[0], FLOOR[1] - 1)
     master.receive_members(1.0, [old, *(FloorAcknowledged(name, 1, *FLOOR) for name in "abc")])
     assert old not in master.acknowledged
+
+
+def after_its_floor(monkeypatch, meanwhile=lambda _master: None):
+    """Return a master, the effects of the reply to its floor, and a list of its decisions."""
+    before = record(level=2, upgrade=UpgradeInProgress("1.0", 1))
+    members = (
+        member(name, "2.0", acknowledged_revision=5, operating_revision=before.raised_revision)
+        for name in "abc"
+    )
+    master, (commit,) = began(snapshot(before, *members))
+    assert commit.request.kind == "floor"
+    meanwhile(master)
+    decisions, decide = [], Master.decide
+    monkeypatch.setattr(Master, "decide", lambda *given: decisions.append(1) or decide(*given))
+    reply = Done(View(RAISING, RAISING.identity))
+    return master, master.replied(1.0, commit.call, reply), decisions
+
+
+@pytest.mark.parametrize("early", ["", "b", "abc"])
+def test_after_its_floor_the_master_decides_once_when_all_have_answered(early, monkeypatch):
+    def acknowledge(master, names):
+        return master.receive_members(1.0, [FloorAcknowledged(name, 1, *FLOOR) for name in names])
+
+    master, effects, decisions = after_its_floor(monkeypatch, lambda one: acknowledge(one, early))
+    for name in sorted({*"abc"} - {*early}):
+        effects += acknowledge(master, name)
+    assert [commit.kind for commit in requested(effects)] == ["raised"]
+    assert len(decisions) == 1
+
+
+def test_after_its_raise_the_master_decides_once_when_all_have_confirmed(monkeypatch):
+    master, _, decisions = after_its_floor(monkeypatch)
+    (call,) = master.receive_members(1.0, [FloorAcknowledged(name, 1, *FLOOR) for name in "abc"])
+    revision = RAISING.revision + 1
+    raised = replace(call.request.record, revision=revision, raised_revision=revision)
+    decisions.clear()
+    effects = master.replied(1.0, call.call, Done(View(raised, raised.identity)))
+    for number, name in enumerate("abc", master.snapshot.members_revision + 1):
+        confirmed = member(name, "2.0", operating=V("2.0"), operating_revision=revision)
+        effects += master.receive_members(1.0, [MemberChanged(name, confirmed, number)])
+    assert [commit.kind for commit in requested(effects)] == ["settled"]
+    assert len(decisions) == 1
+
+
+def test_the_master_looks_for_its_deadlines_although_answers_are_missing(monkeypatch):
+    _, effects, _ = after_its_floor(monkeypatch)
+    (timer,) = (one for one in effects if isinstance(one, SetTimer))
+    assert (timer.timer, timer.at_s) == (Timer.DECIDE, pytest.approx(1.1))
+
+
+@pytest.mark.parametrize("change", ["hold", "older version"])
+def test_a_change_before_the_reply_to_a_floor_is_decided_at_once(change, monkeypatch):
+    def meanwhile(master):
+        if change == "hold":
+            held = replace(RAISING, revision=RAISING.revision + 1, hold=Hold("ann", "look", 1))
+            master.receive_record(1.0, held)
+        else:
+            number = master.snapshot.members_revision + 1
+            master.receive_members(1.0, [MemberChanged("a", member("a", "1.0"), number)])
+
+    _, effects, _ = after_its_floor(monkeypatch, meanwhile)
+    assert [commit.kind for commit in requested(effects)] == ["floor withdrawn"]
 
 
 def test_who_watches_the_cluster_sees_it_too():

@@ -64,6 +64,7 @@ from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.decision_filter import (
+    answering_members,
     awaited_members,
     may_allow_decision,
     still_awaited,
@@ -75,6 +76,8 @@ from peerupgrade.core.rollout.transitions import rollout_decision
 _RETRY_S = 0.2
 _PAUSE_S = 1.0  # after a failure, and between reads without a subscription
 _REACHABILITY_POLL_S = 0.5
+_ANSWERED = (DecisionKind.FLOOR, DecisionKind.RAISED)  # by every member
+_ANSWERS_S = 0.1  # then the master decides although answers are missing
 _DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clock jump
 
 
@@ -360,7 +363,23 @@ class Master:
             # mutant: copy
             elif is_newer(record, self.snapshot.record):  # a later one may have arrived already
                 self.snapshot = self.snapshot.updated(record=record)
-        return [Emit(EventName.COMMITTED, request.kind), *self.decide(now)]
+        committed = Emit(EventName.COMMITTED, request.kind)
+        if durable and self._awaits_answers(request, record):
+            return [committed, self.timers.set(Timer.DECIDE, now + _ANSWERS_S)]
+        return [committed, *self.decide(now)]
+
+    def _awaits_answers(self, request: Commit, record: ClusterRecord | None) -> bool:
+        """Await the members after a commit that they answer, unless something else has happened.
+
+        A decision would find nothing to do, and delay this node's own answer.
+        """
+        snapshot = self.snapshot
+        if request.kind not in _ANSWERED or snapshot is None or self._stale:
+            return False
+        if snapshot.record != record or snapshot.members_revision != request.members_revision:
+            return False
+        self._awaited = answering_members(snapshot, self.acknowledged)
+        return self._awaited is not None
 
     # --- deciding ---------------------------------------------------------------------------------
 

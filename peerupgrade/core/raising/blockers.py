@@ -94,12 +94,11 @@ def blocking_names(snapshot: Snapshot) -> frozenset[str]:
 
 def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) -> bool:
     return (
-        # These two spare the texts: they hold for many members in a raise, and in a rollout.
-        _must_acknowledge(record, member)
-        or member.membership is MembershipState.AWAY
-        or _must_confirm(record, member)
+        member.membership is MembershipState.AWAY
+        or must_acknowledge(record, member)
+        or must_confirm(record, member)
         or _has_unhealthy_program(member)
-        or bool(_member_blockers(member, record, target))
+        or _needs_newer(member, record, target)
     )
 
 
@@ -148,22 +147,25 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
 def _member_blockers(
     member: Member, record: ClusterRecord, target: Version | None
 ) -> list[Blocker]:
-    assert record.acting is not None
     found = []
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
         found.append(members.away(member))
-    elif _must_acknowledge(record, member):
+    elif must_acknowledge(record, member):
         found.append(members.unresponsive(record, member))
-    if (
-        target is not None
-        and member.lowest > target > record.acting
-        and member.membership is MembershipState.SERVING
-    ):
+    if target is not None and _needs_newer(member, record, target):
         found.append(members.lowest_supported(member, target))
     return found
 
 
-def _must_acknowledge(record: ClusterRecord, member: Member) -> bool:
+def _needs_newer(member: Member, record: ClusterRecord, target: Version | None) -> bool:
+    """True if a serving member does not support the version to which the cluster would rise."""
+    assert record.acting is not None
+    is_beyond = target is not None and member.lowest.key > target.key > record.acting.key
+    return is_beyond and member.membership is MembershipState.SERVING
+
+
+def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
+    """True if a raise cannot continue before the member has acknowledged its floor."""
     return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
@@ -192,7 +194,7 @@ def has_settled(snapshot: Snapshot) -> bool:
 
 def unconfirmed_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of the members in `settle_blockers`."""
-    return groups.names_where(snapshot, _must_confirm, groups.record_without_turns(snapshot))
+    return groups.names_where(snapshot, must_confirm, groups.record_without_turns(snapshot))
 
 
 def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterator[Blocker]:
@@ -201,7 +203,7 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
     if record is None or record.acting is None:
         return
     for member in candidates:
-        if not _must_confirm(record, member):
+        if not must_confirm(record, member):
             continue
         reason = members.not_confirmed(record, member)
         if member.failure.startswith(STILL_RUNNING):
@@ -213,7 +215,7 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
         yield reason
 
 
-def _must_confirm(record: ClusterRecord, member: Member) -> bool:
+def must_confirm(record: ClusterRecord, member: Member) -> bool:
     """True if the acting version cannot settle before the member has confirmed it."""
     if member.operating_revision >= record.raised_revision:  # mutant: R13
         return False

@@ -9,10 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.raising.blockers import blocking_names, unconfirmed_names
+from peerupgrade.core.raising.blockers import (
+    blocking_names,
+    must_acknowledge,
+    must_confirm,
+    unconfirmed_names,
+)
 from peerupgrade.core.raising.level import level_laggards
 
 
@@ -41,6 +47,26 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
         return None
     old = (names for version, names in installed if version == record.acting)
     return frozenset[str]().union(*old) or None
+
+
+def answering_members(
+    snapshot: Snapshot, acknowledged: Iterable[FloorAcknowledged]
+) -> frozenset[str] | None:
+    """Return `awaited_members` just after a floor or a raise, without looking for other blockers.
+
+    Args:
+        snapshot: with the new record.
+        acknowledged: what has arrived before the reply to its commit.
+    """
+    record = snapshot.record
+    assert record is not None
+    if record.rollout or record.repartition:
+        return None
+    must_answer = must_acknowledge if record.is_raising else must_confirm
+    names = frozenset([name for name, one in snapshot.members.items() if must_answer(record, one)])
+    floor = (record.epoch, record.floor_revision) if record.is_raising else None
+    early = [one.id for one in acknowledged if (one.epoch, one.floor_revision) == floor]
+    return names.difference(early) or None
 
 
 def still_awaited(awaited: frozenset[str] | None, reported: Iterable[str]) -> frozenset[str] | None:
