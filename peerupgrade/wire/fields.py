@@ -54,7 +54,7 @@ _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
 }
 
 
-class RecordChange(Struct, frozen=True):
+class RecordChange(Struct, frozen=True, dict=True):
     """Message about a commit.
 
     Attributes:

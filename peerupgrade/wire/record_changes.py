@@ -8,7 +8,6 @@ describes how it has changed. A node that has another record reads the store.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Mapping
 from functools import cache
 from hashlib import sha1
@@ -82,35 +81,32 @@ def _turns_change(before: tuple[Turn, ...], after: tuple[Turn, ...]) -> _Turns:
 
 
 class _Receiver:
-    """Applies a change once for all nodes of a process that have the same record."""
+    """Applies a change once for all nodes of a process, which share the messages that they read."""
 
     def __init__(self) -> None:
-        # With the record that each was applied to; the newest first.
-        self._applied: deque[tuple[RecordChange, ClusterRecord, RecordChanged]] = deque(maxlen=16)
+        self._newest: tuple[ClusterRecord | None, str] = (None, "")  # with its mark
 
     def __call__(self, change: RecordChange, known: ClusterRecord | None) -> Broadcast:
         """Return the message of a change for a node that knows a record."""
         if known is None:
             return StoreUnverified()
-        last, before, message = self._applied[0] if self._applied else (None, None, None)
-        if message is not None and last is change and before is known:
+        kept: dict[str, tuple[ClusterRecord, RecordChanged]] = change.__dict__
+        before, message = kept.get("applied", (None, None))
+        if message is not None and before is known:
             return message
-        if last is not None and message is not None and message.record is known:
-            mark = last.after
-        else:
+        newest, mark = self._newest
+        if newest is not known:
             mark = sha1(mark_of(known).encode(), usedforsecurity=False).hexdigest()
         if mark == change.after:
             return RecordChanged(known)
         if mark != change.before:
             return StoreUnverified()
-        for one, _, message in tuple(self._applied):
-            if one is change:
-                return message
-        try:
-            message = RecordChanged(_applied(change, known))
-        except (DataError, msgspec.MsgspecError):
-            return StoreUnverified()
-        self._applied.appendleft((change, known, message))
+        if message is None:
+            try:
+                message = RecordChanged(_applied(change, known))
+            except (DataError, msgspec.MsgspecError):
+                return StoreUnverified()
+            kept["applied"], self._newest = (known, message), (message.record, change.after)
         return message
 
 
