@@ -10,6 +10,7 @@
 local RECORD, MEMBERS, EXCLUDED, HISTORY, LOCK = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local RECORD_CHANNEL, MEMBERS_CHANNEL, request = ARGV[1], ARGV[2], cjson.decode(ARGV[3])
 local KNOWN = ARGV[4]
+local UNDERSCORE = string.byte('_')
 local NUMBER_GAP = 1000
 local HISTORY_MAX = 10000 -- approximate number of entries
 
@@ -29,13 +30,10 @@ local function read_record()
 end
 
 local record, own = {}, {} -- record is nil if there is none
-local stored = read_record()
+local stored, first_byte = read_record(), string.byte
 for i = 1, #stored, 2 do
-  if string.sub(stored[i], 1, 1) == '_' then
-    own[stored[i]] = stored[i + 1]
-  else
-    record[stored[i]] = stored[i + 1]
-  end
+  local fields = first_byte(stored[i]) == UNDERSCORE and own or record
+  fields[stored[i]] = stored[i + 1]
 end
 if not record.generation then
   record = nil
@@ -141,15 +139,16 @@ local function tombstone(id)
   return redis.call('HGET', EXCLUDED, id) or ''
 end
 
-local function member_changed(id, fields)
+-- stored: the member as JSON; '""' if it was removed.
+local function member_changed(id, stored)
   local revision = redis.call('HINCRBY', RECORD, '_members_revision', 1)
-  publish(MEMBERS_CHANNEL,
-    {kind = 'member', id = id, member = fields, members_revision = text(revision)})
+  redis.call('PUBLISH', MEMBERS_CHANNEL, '{"kind":"member","id":' .. cjson.encode(id)
+    .. ',"members_revision":"' .. text(revision) .. '","member":' .. stored .. '}')
 end
 
 local function remove_member(id)
   redis.call('HDEL', MEMBERS, id)
-  member_changed(id, '')
+  member_changed(id, '""')
 end
 
 -- True unless the member has confirmed that it operates at the acting version.
@@ -206,15 +205,18 @@ end
 -- R29: the slot of a member records that it was away, or that its program has stopped since then.
 -- A program may be healthy again before anything else was reported.
 local function put_member(fields)
-  local slot = slot_of(fields.id)
-  local _, known = member(fields.id)
-  redis.call('HSET', MEMBERS, fields.id, cjson.encode(fields))
-  member_changed(fields.id, fields)
-  local has_stopped = slot and not is_healthy(fields)
+  local slot, stored = slot_of(fields.id), cjson.encode(fields)
+  local known = slot and select(2, member(fields.id))
+  redis.call('HSET', MEMBERS, fields.id, stored)
+  member_changed(fields.id, stored)
+  if not slot then
+    return
+  end
+  local has_stopped = not is_healthy(fields)
     and tonumber(fields.health_since_ms or '0') >= tonumber(slot.at_ms)
   local before, now = restarts_of(known), restarts_of(fields)
   local has_restarted = before and now and now > before
-  if slot and (fields.membership == 'away' or has_stopped or has_restarted) then
+  if fields.membership == 'away' or has_stopped or has_restarted then
     slot.was_away = '1'
     put_slot(slot)
   end

@@ -6,8 +6,12 @@ local replication = redis.call('INFO', 'replication')
 if not string.find(replication, 'role:master', 1, true) then
   return redis.error_reply('READONLY this is a replica') -- its data may be outdated
 end
-local run_id = string.match(redis.call('INFO', 'server'), 'run_id:(%x+)')
-local promotion = string.match(replication, 'master_replid2:(%x+)')
+local function id_in(info, name) -- a pattern would be tried at every character
+  local _, ends = string.find(info, name, 1, true)
+  return ends and string.match(info, '^%x+', ends + 1)
+end
+local run_id = id_in(redis.call('INFO', 'server'), 'run_id:')
+local promotion = id_in(replication, 'master_replid2:')
 if not (run_id and promotion) then
   return redis.error_reply('ERR no run_id or master_replid2 in INFO')
 end
