@@ -35,7 +35,7 @@ class DiskWriter:
     """Runs writes one after the other, in a thread that starts with the first one.
 
     A hand-over between threads takes longer than a write. So everything that is submitted during
-    one iteration of an event loop is handed over together, and so are the results.
+    one iteration of an event loop is handed over together, and reported after the last of it.
     """
 
     def __init__(self) -> None:
@@ -62,7 +62,8 @@ class DiskWriter:
             loop, writes = self._queue.get()
             results = [(report, _error_of(write)) for write, report in writes]
             with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(_report, results)
+                for report, error in results:
+                    loop.call_soon_threadsafe(report, error)
 
 
 class DirectWriter:
@@ -79,12 +80,6 @@ def _error_of(write: Write) -> Exception | None:
     except Exception as error:  # noqa: BLE001 - the caller decides
         return error
     return None
-
-
-def _report(results: list[tuple[Report, Exception | None]]) -> None:
-    loop = asyncio.get_running_loop()
-    for report, error in results:
-        loop.call_soon(report, error)  # an exception of one does not concern the others
 
 
 def disk_writer(directory: Path) -> DiskWriter:
