@@ -7,7 +7,7 @@ comparison, for example for a forgotten hold or a persistent blocker.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Self, TypeVar
 
@@ -212,11 +212,13 @@ def _members(snapshot: Snapshot) -> Iterator[Metric]:
 
 
 def _blocker_ages(report: ClusterReport) -> Metric:
-    oldest: dict[str, float] = {}
+    since_ms = defaultdict[str, list[int]](list)
     for blocker in report.blockers:
-        age_s = _age_s(blocker.since_ms, report.now_ms)
-        oldest[blocker.code] = max(oldest.get(blocker.code, 0.0), age_s)
-    by_code = [({"code": str(code)}, age_s) for code, age_s in sorted(oldest.items())]
+        since_ms[blocker.code].append(blocker.since_ms)
+    by_code = [
+        ({"code": str(code)}, _age_s(min(filter(None, moments), default=0), report.now_ms))
+        for code, moments in sorted(since_ms.items())
+    ]
     return _labelled(MetricName.BLOCKER_AGE, by_code)
 
 

@@ -67,7 +67,7 @@ def test_pauses_and_an_upgrade_have_ages_too():
 def test_each_reason_has_the_age_of_the_oldest_of_its_code():
     older = replace(OLDER, subject="n9", since_ms=NOW_MS - 9000)
     newer = replace(OLDER, since_ms=NOW_MS - 1000)
-    found = scraped(blockers=[newer, older])
+    found = scraped(blockers=[newer, replace(OLDER, since_ms=0), older])  # 0: unknown
     assert found["blocker_age_seconds", ("code", str(older.code))] == 9
 
 

@@ -20,7 +20,7 @@ from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import contracted_early, program_unhealthy, suspended
 from peerupgrade.core.reasons.rollout_reasons import may_need_action, under_way
-from peerupgrade.core.rollout.members import names_in_turn, pending_names
+from peerupgrade.core.rollout.members import unfinished_names
 
 _PASSES_WITHIN_MS = 10_000
 
@@ -39,11 +39,13 @@ def find_blockers(
     rollout = record.rollout if record is not None and snapshot.verified else None
     if record is None or rollout is None:
         return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
-    handled = names_in_turn(snapshot) | pending_names(snapshot)
+    handled = unfinished_names(snapshot)
     if rollout.rollback or rollout.downgrade:
         expected: AbstractSet[str] = snapshot.members.keys()
-    else:  # a task installs nothing
-        expected = rollout.rolling_back_set | (frozenset() if rollout.task else handled)
+    elif rollout.task:  # it installs nothing
+        expected = rollout.rolling_back_set
+    else:
+        expected = handled | rollout.rolling_back_set if rollout.rolling_back else handled
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
     found = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
     if not found:

@@ -10,17 +10,18 @@ holds until one of them changes.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
-from itertools import compress
-from operator import is_not, ne
+from functools import partial
+from itertools import compress, islice
+from operator import attrgetter, is_not, ne
 from typing import Any, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.names import natural_key, sort_naturally
+from peerupgrade.core.model.names import NAMES_MAX, join_first, natural_key, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
@@ -29,6 +30,7 @@ _Group = TypeVar("_Group", bound=Hashable)
 _Terms = TypeVarTuple("_Terms")
 
 _NOBODY = frozenset[str]()
+_membership: Callable[[Member], MembershipState] = attrgetter("membership")
 _FEW = 16  # a sixteenth of the members is sorted faster than it is picked from all
 
 
@@ -73,15 +75,17 @@ def grouped(
     members = snapshot.members
     if known.members is not members:
         changed, gone = _differences(snapshot, known.members)
-        known.move({name: classify(*terms, members[name]) for name in changed} | gone)
+        group_of: Callable[..., _Group | None] = classify
+        found = map(partial(group_of, *terms), changed.values())
+        known.move(dict(zip(changed, found, strict=True)) | gone)
         known.members = members
     return known.groups
 
 
 def _differences(
     snapshot: Snapshot, before: Mapping[str, Member]
-) -> tuple[Collection[str], dict[str, None]]:
-    """Return the names of the members that are new or have changed, and of those that are gone.
+) -> tuple[Mapping[str, Member], dict[str, None]]:
+    """Return the members that are new or have changed, and the names of those that are gone.
 
     Most groupings were last updated together, so the next one gets the same result.
     """
@@ -92,7 +96,8 @@ def _differences(
             gone = {}
         else:
             earlier, gone = map(before.get, members), dict.fromkeys(before.keys() - members.keys())
-        found = list(compress(members, map(is_not, members.values(), earlier))), gone
+        names = compress(members, map(is_not, members.values(), earlier))
+        found = {name: members[name] for name in names}, gone
         last = snapshot.kept[_differences] = (before, members, found)
     return last[2]
 
@@ -116,11 +121,16 @@ def by_name(snapshot: Snapshot, names: AbstractSet[str]) -> list[Member]:
     return list(map(snapshot.members.__getitem__, in_order(snapshot, names)))
 
 
-def in_order(snapshot: Snapshot, names: AbstractSet[str]) -> list[str]:
-    """Sort the names of some members naturally."""
+def in_order(snapshot: Snapshot, names: AbstractSet[str], most: int | None = None) -> list[str]:
+    """Sort the names of some members naturally; return the first `most`, or all."""
     if len(names) * _FEW < len(snapshot.members):
-        return sorted(names, key=natural_key)
-    return list(filter(names.__contains__, sort_naturally(snapshot.members)))
+        return sorted(names, key=natural_key)[:most]
+    return list(islice(filter(names.__contains__, sort_naturally(snapshot.members)), most))
+
+
+def join_members(snapshot: Snapshot, names: AbstractSet[str], most: int = NAMES_MAX) -> str:
+    """Join the names of some members, as `join_names` does."""
+    return join_first(in_order(snapshot, names, most), len(names))
 
 
 @once_for_each
@@ -138,10 +148,6 @@ def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
 def by_membership(snapshot: Snapshot) -> Mapping[MembershipState, frozenset[str]]:
     """Return the names of the members in each membership state."""
     return grouped(snapshot, _membership)
-
-
-def _membership(member: Member) -> MembershipState:
-    return member.membership
 
 
 @once_for_each

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import TypeAlias
 
 _DIGITS = re.compile("([0-9]+)")
-_NAMES_MAX = 5
+NAMES_MAX = 5
 NAMES_IN_HISTORY_MAX = 20
 
 NaturalKey: TypeAlias = tuple[tuple[str | int, ...], str]
@@ -32,15 +32,15 @@ def _sorted_names(names: tuple[str, ...]) -> Sequence[str]:
     return sorted(names, key=natural_key)
 
 
-def join_names(names: Collection[str], most: int = _NAMES_MAX) -> str:
+def join_names(names: Collection[str], most: int = NAMES_MAX) -> str:
     """Join names to a list, shortened to the first `most`."""
-    return join_sorted(sorted(names, key=natural_key), most)
+    return join_first(sorted(names, key=natural_key)[:most], len(names))
 
 
-def join_sorted(names: Sequence[str], most: int = _NAMES_MAX) -> str:
-    """Join names that are in their natural order, as `join_names` does."""
-    shown, more = ", ".join(names[:most]), len(names) - most
-    return shown if more <= 0 else f"{shown} and {more} more"
+def join_first(first: Sequence[str], count: int) -> str:
+    """Join the first of `count` names."""
+    shown, more = ", ".join(first), count - len(first)
+    return f"{shown} and {more} more" if more else shown
 
 
 def escape_control_characters(text: str) -> str:

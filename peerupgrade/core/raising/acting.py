@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import Job
-from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_sorted
+from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import (
@@ -397,6 +397,6 @@ def _with_lowest_supported(record: ClusterRecord, snapshot: Snapshot) -> Cluster
 def _inputs(snapshot: Snapshot) -> str:
     """Describe the installed versions that a decision was made from, for the history."""
     return "; ".join(
-        f"{version}: {join_sorted(groups.in_order(snapshot, names), NAMES_IN_HISTORY_MAX)}"
+        f"{version}: {groups.join_members(snapshot, names, NAMES_IN_HISTORY_MAX)}"
         for version, names in groups.by_installed(snapshot)
     )

@@ -16,7 +16,7 @@ from peerupgrade.core.calendar.windows import (
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, Member, Slot, health_text
-from peerupgrade.core.model.names import join_names, join_sorted
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.versions import Version
@@ -26,10 +26,10 @@ _WAIT = "no action needed"
 
 
 @reason("Wait.", Trait.IN_PROGRESS, code="rollout")
-def under_way(rollout: Rollout, left: Sequence[str]) -> Blocker:
+def under_way(rollout: Rollout, left: str) -> Blocker:
     """A rollout is in progress.
 
-    `left`: the members it still has to upgrade or roll back, in natural order.
+    `left`: names the members that it still has to upgrade or roll back.
     """
     state, remedy = "is running", how_to_end(rollout)
     if rollout.aborted:
@@ -46,7 +46,7 @@ def under_way(rollout: Rollout, left: Sequence[str]) -> Blocker:
         under_way.code,
         "",
         rollout.started_at_ms,
-        f"{rollout.title} {state}; nodes left: {join_sorted(left) or 'none'}",
+        f"{rollout.title} {state}; nodes left: {left or 'none'}",
         remedy,
     )
 
@@ -244,7 +244,7 @@ def _decide(name: str, progress: TurnProgress) -> str:
 @reason("Wait.", Trait.MEMBER | Trait.IN_PROGRESS)
 def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Blocker:
     """A step is running on a node."""
-    name, what = member.id, f"from {progress.before} to {progress.version}"
+    name, what = member.id, f"from {progress.before.text} to {progress.version.text}"
     if progress.task:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {progress.step} {progress.state}{_note(progress)}"

@@ -479,7 +479,7 @@ def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple
 def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
     return RefusedError(
         f"the rollout to {rollout.version} is being rolled back already; nodes left:"
-        f" {join_names(nodes_left(snapshot)) or 'none'}",
+        f" {nodes_left(snapshot) or 'none'}",
         rule=Rule.ROLLING_BACK,
         hint="wait until every node has its previous version; to stop it: upgrade pause; to leave a"
         " node at its version: upgrade skip NODE",

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import HealthState, Member, is_healthy
-from peerupgrade.core.model.names import NaturalKey, natural_key
+from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState
 from peerupgrade.core.model.rollout_options import Strategy
@@ -70,6 +70,12 @@ def pending_members(snapshot: Snapshot) -> Sequence[Member]:
 def pending_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of the `pending_members`."""
     return frozenset[str]().union(*_by_place(snapshot).values()) - names_in_turn(snapshot)
+
+
+@once_for_each
+def unfinished_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the members that are pending, or have a turn now."""
+    return pending_names(snapshot) | names_in_turn(snapshot)
 
 
 def _by_place(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
@@ -294,13 +300,13 @@ def _is_not_back(record: ClusterRecord, member: Member) -> bool:
     )
 
 
-def nodes_left(snapshot: Snapshot) -> list[str]:
-    """Return the names of all members for which the rollout still has something to do, sorted."""
-    not_back = (member.id for member in members_not_back(snapshot))
-    left = pending_names(snapshot).union(names_in_turn(snapshot), not_back)
+def nodes_left(snapshot: Snapshot) -> str:
+    """Name the first members for which the rollout still has something to do; "": there is none."""
+    not_back = [member.id for member in members_not_back(snapshot)]
+    left = unfinished_names(snapshot).union(not_back) if not_back else unfinished_names(snapshot)
     if names_in_turn(snapshot) <= snapshot.members.keys():
-        return groups.in_order(snapshot, left)
-    return sorted(left, key=natural_key)
+        return groups.join_members(snapshot, left)
+    return join_names(left)
 
 
 def passed_by_raise(
