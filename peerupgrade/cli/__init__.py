@@ -35,6 +35,7 @@ _MEANT = {
     "upgrade rollback": "upgrade abort --rollback",
     "upgrade stop": "upgrade pause, or upgrade abort",
 }
+_SKIP, _BETWEEN = "--skip", "\0"  # no argument of a process can contain it
 _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 EXIT_CODES = {code: code.meaning for code in ExitCode}
 
@@ -62,7 +63,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     for warning in filter(None, (deprecation(words), *option_warnings(words))):
         print(f"peerupgrade: {warning}", file=sys.stderr)
     try:
-        result = _app()(words, exit_on_error=False, print_error=False)
+        result = _app()(_with_one_skip(words), exit_on_error=False, print_error=False)
         if sys.stdout is not None:
             sys.stdout.flush()
     except CycloptsError as error:
@@ -84,6 +85,27 @@ def main(argv: Sequence[str] | None = None) -> int:
     except Exception as error:  # noqa: BLE001 - the last resort: one line instead of a traceback
         return _report_bug(error)
     return int(result) if isinstance(result, int) else ExitCode.OK
+
+
+def _with_one_skip(words: Sequence[str]) -> list[str]:
+    """Join all `--skip` into the first; `_to_value` splits them again.
+
+    It can name thousands of nodes, and the library looks at all later words for each option.
+    """
+    kept, names, first, at = list[str](), list[str](), 0, 0
+    while at < len(words) and words[at] != "--":
+        option, equals, name = words[at].partition("=")
+        if not equals and at + 1 < len(words):
+            name = words[at + 1]
+        if option == _SKIP and name and not name.startswith("-"):
+            first = first if names else len(kept)
+            names.append(name)
+            at += 1 if equals else 2
+        else:
+            kept.append(words[at])
+            at += 1
+    joined = [_SKIP, _BETWEEN.join(names)] if names else []
+    return [*kept[:first], *joined, *kept[first:], *words[at:]]
 
 
 def _app() -> App:
@@ -149,6 +171,8 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
         one.evolve(value=variable(one.keyword)) if one.keyword and one.source == "env" else one
         for one in tokens
     ]
+    if any(one.keyword == _SKIP for one in tokens):
+        tokens = [one.evolve(value=name) for one in tokens for name in one.value.split(_BETWEEN)]
     numbers = tokens if int in (kind, *get_args(kind)) else ()
     for one in numbers:
         if re.fullmatch("[+-]?[0-9]+", one.value) is None:

@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from cyclopts import Token
 
 from peerupgrade.cli.change import upgrade
 from peerupgrade.core.explain.why import find_blockers
@@ -108,6 +109,18 @@ def test_a_command_asks_the_node_for_it(node, run, words, asked):
     assert (code, out) == (ExitCode.OK, "")
     assert err.count("\n") == 1
     assert node.asked == [asked]
+
+
+def test_the_work_for_skipped_nodes_grows_only_with_their_number(node, run, monkeypatch):
+    names, words = tuple(f"n{number}" for number in range(300)), ["upgrade", "start"]
+    for number, name in enumerate(names):
+        words += ["--skip", name] if number % 2 else [f"--skip={name}"]
+        words += {7: ["2.0"], 70: ["--by", "ann"]}.get(number, [])
+    made, make = [], Token.__init__
+    monkeypatch.setattr(Token, "__init__", lambda *a, **k: made.append(1) or make(*a, **k))
+    assert run(*words)[0] == ExitCode.OK
+    assert node.asked == [StartRollout(V("2.0"), "ann", "", DEFAULT_STRATEGY, names)]
+    assert len(names) <= len(made) <= 10 * len(names)
 
 
 TOML = """

@@ -85,7 +85,7 @@ class NodeScope:
                 f"no node has {' and '.join(self.where)}",
                 hint="peerupgrade members -o json shows their labels",
             )
-        return (*self.skip, *(name for name in others if name not in self.skip))
+        return tuple(dict.fromkeys((*self.skip, *others)))
 
 
 _NOTE_CHARS_MAX = 30
