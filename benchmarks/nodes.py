@@ -100,10 +100,10 @@ def ended_file(pid: int) -> Path:
 STEPS = ("drain", "install", "verify", "undrain")
 
 
-def _installing(settings: Settings, *, commands: bool) -> AgentNode:
+def _installing(settings: Settings, *, commands: bool, install_s: float) -> AgentNode:
     """Make a node like one of an agent, so rollouts can upgrade it.
 
-    Its steps are commands that do nothing, or only the installation.
+    Its steps are commands that do nothing, or only the installation, which takes `install_s`.
     """
     node, installed = AgentNode(settings, connect=_faulty), settings.installed
 
@@ -116,6 +116,8 @@ def _installing(settings: Settings, *, commands: bool) -> AgentNode:
             process = await asyncio.create_subprocess_exec("true")
             await process.wait()
         if context.step == "install":
+            if install_s:
+                await asyncio.sleep(install_s)
             installed = context.version
 
     node.read_installed_with(read)
@@ -151,9 +153,9 @@ class Worker(NodeWorker):
         """See `NodeWorker`."""
         return self._make_node(settings)
 
-    async def install_by_rollouts(self, commands: bool) -> int:
+    async def install_by_rollouts(self, commands: bool, install_s: float = 0.0) -> int:
         """Let rollouts upgrade the nodes that are made later; see `_installing`."""
-        self._make_node = partial(_installing, commands=commands)
+        self._make_node = partial(_installing, commands=commands, install_s=install_s)
         return 0
 
     async def start_rollout(self, name: str, version: str, percent: int) -> int:
@@ -168,11 +170,11 @@ class Worker(NodeWorker):
         record = self.nodes[name].status().record
         return record.epoch if record is not None else 0
 
-    async def metrics_s(self, name: str) -> float:
-        """Return how long a node needs to export its metrics."""
-        began_s = time.perf_counter()
+    async def metrics_s(self, name: str) -> tuple[float, float]:
+        """Return how long a node needs to export its metrics, and how long it computes for that."""
+        began_s, cpu_s = time.perf_counter(), time.thread_time()
         metrics_text(self.nodes[name].operations)
-        return time.perf_counter() - began_s
+        return time.perf_counter() - began_s, time.thread_time() - cpu_s
 
     async def stop(self, name: str) -> int:
         """Let a node leave the cluster."""

@@ -3,6 +3,9 @@
 One process has the node that is master until its own upgrade, which is the last one. The other
 nodes share two more, so that no event loop has more to do than a processor can.
 
+The time of a scrape includes waiting for a processor that those keep busy; its processor time does
+not. A second rollout has slow steps and a larger budget, so that many turns are under way at once.
+
 Ansible does the same work as a small cluster whose nodes have a process each: four commands that do
 nothing on each machine, one after the other. Both take turns.
 """
@@ -22,19 +25,23 @@ from peerupgrade.loadtest.crowd import Crowd, StorePlace, begin, form, store_pla
 from peerupgrade.loadtest.processes import workers
 
 ABOUT = "a rollout whose steps do nothing: time, load and growth, and Ansible for ten nodes"
-LASTS = "about 5 min"
+LASTS = "about 6 min"
 TAKES = ("nodes", "trials")
 _NODES = (200, 2_000)
 GOALS = (
     Goal("rollout_2000_s", at_most=120.0),
     Goal("rollout_2000_masters_lost", at_most=0.0),
+    Goal("slow_2000_masters_lost", at_most=0.0),
     Goal("growth_of_time_per_node", at_most=2.0),
     Goal("growth_of_master_cpu_per_node", at_most=2.0),
     Goal("growth_of_bytes_per_node", at_most=12.0),
+    Goal("growth_of_slow_bytes_per_node", at_most=12.0),
     Goal("growth_of_metrics", at_most=3.0),
+    Goal("growth_of_metrics_cpu", at_most=3.0),
     Goal("one_by_one_of_ansible", at_most=0.2),
 )
 _PERCENT = 10
+_SLOW_PERCENT, _SLOW_S = 25, 5.0
 _FEW, _TRIALS = 10, 5
 _MASTER = "master"
 _POLL_S, _SCRAPE_S = 0.05, 0.5
@@ -45,26 +52,35 @@ async def run(run: Run) -> Figures:
     figures: dict[str, float] = {}
     sizes = run.nodes(_NODES)
     for nodes in sizes:
-        found, metrics_ms = list[dict[str, float]](), list[float]()
+        found, scrapes_s = list[dict[str, float]](), list[tuple[float, float]]()
         # A small rollout is over after a few scrapes.
         for _ in range(min(run.trials(_TRIALS), max(sizes) // nodes)):
             async with store_place("") as place:
-                found.append(await _rollout(place, nodes, metrics_ms))
+                found.append(await _rollout(place, nodes, scrapes_s))
         for name in found[0]:
             values = [one[name] for one in found]
             summary = max(values) if name == "masters_lost" else percentile(values, 0.5)
             figures[f"rollout_{nodes}_{name}"] = summary
-        run.note(f"metrics_{nodes}", metrics_ms)
-        figures[f"rollout_{nodes}_metrics_ms"] = percentile(metrics_ms, 0.5)
-    if len(sizes) > 1:
-        fewest, most = (f"rollout_{one}_" for one in (min(sizes), max(sizes)))
-        for growth, name in (
-            ("time_per_node", "ms_per_node"),
-            ("master_cpu_per_node", "master_cpu_ms_per_node"),
-            ("bytes_per_node", "kib_per_node"),
-            ("metrics", "metrics_ms"),
+        for name, samples_s in zip(
+            ("metrics", "metrics_cpu"), zip(*scrapes_s, strict=True), strict=True
         ):
-            figures[f"growth_of_{growth}"] = figures[most + name] / figures[fewest + name]
+            samples_ms = [1000 * one for one in samples_s]
+            run.note(f"{name}_{nodes}", samples_ms)
+            figures[f"rollout_{nodes}_{name}_ms"] = percentile(samples_ms, 0.5)
+        async with store_place("") as place:
+            slow = await _rollout(place, nodes, [], _SLOW_PERCENT, _SLOW_S * run.scale)
+        figures |= {f"slow_{nodes}_{name}": slow[name] for name in ("kib_per_node", "masters_lost")}
+    if len(sizes) > 1:
+        for growth, name in (
+            ("time_per_node", "rollout_{}_ms_per_node"),
+            ("master_cpu_per_node", "rollout_{}_master_cpu_ms_per_node"),
+            ("bytes_per_node", "rollout_{}_kib_per_node"),
+            ("slow_bytes_per_node", "slow_{}_kib_per_node"),
+            ("metrics", "rollout_{}_metrics_ms"),
+            ("metrics_cpu", "rollout_{}_metrics_cpu_ms"),
+        ):
+            fewest, most = (figures[name.format(one)] for one in (min(sizes), max(sizes)))
+            figures[f"growth_of_{growth}"] = most / fewest
     return {**figures, **await _beside_ansible(run)}
 
 
@@ -90,14 +106,20 @@ async def _beside_ansible(run: Run) -> Figures:
     return {**figures, "one_by_one_of_ansible": ratio}
 
 
-async def _rollout(place: StorePlace, nodes: int, metrics_ms: list[float]) -> dict[str, float]:
-    """Form a cluster and upgrade it; add the time of each scrape to `metrics_ms`."""
+async def _rollout(
+    place: StorePlace,
+    nodes: int,
+    scrapes_s: list[tuple[float, float]],
+    percent: int = _PERCENT,
+    install_s: float = 0.0,
+) -> dict[str, float]:
+    """Form a cluster and upgrade it; add the time and the processor time of each scrape."""
     others = [f"n{number:04}" for number in range(nodes - 1)]
     async with AsyncExitStack() as stack:
         groups = [[_MASTER], others[::2], others[1::2]]
         made = await stack.enter_async_context(workers("benchmarks.nodes", groups))
         crowd = Crowd([_MASTER, *others], made, place)
-        await crowd.ask("install_by_rollouts", commands=False)
+        await crowd.ask("install_by_rollouts", commands=False, install_s=install_s)
         cluster = place.new_cluster()
         for worker in made:  # the first node founds the cluster, and is master
             await begin(crowd, worker, worker.names, cluster, **_LEASE)
@@ -106,12 +128,12 @@ async def _rollout(place: StorePlace, nodes: int, metrics_ms: list[float]) -> di
         epoch = await ask("epoch")
         cpu_s, sent = await made[0].ask("cpu_s"), await place.sent_bytes()
         began_s = time.monotonic()
-        await ask("start_rollout", version="2.0", percent=_PERCENT)
+        await ask("start_rollout", version="2.0", percent=percent)
         scrape_s = began_s
         async with crowd.limit("were upgraded"):
             while not await made[0].ask("complete", version="2.0"):
                 if time.monotonic() >= scrape_s:
-                    metrics_ms.append(1000 * await ask("metrics_s"))
+                    scrapes_s.append(await ask("metrics_s"))
                     scrape_s = time.monotonic() + _SCRAPE_S
                 await asyncio.sleep(_POLL_S)
         took_s = time.monotonic() - began_s

@@ -52,6 +52,11 @@ SMALL = ["--nodes", "3", "--trials", "2"]
         ("join", SMALL),
         pytest.param("no_pause", ["--trials", "1"], marks=pytest.mark.trial),
         pytest.param("rest", ["--nodes", "3", "--scale", "0.1"], marks=pytest.mark.trial),
+        pytest.param(
+            "rollout",
+            ["--nodes", "4,8", "--trials", "1", "--scale", "0.02"],
+            marks=pytest.mark.trial,
+        ),
         ("soak", ["--nodes", "3", "--scale", "0.003"]),
         ("startup", ["--trials", "2"]),
     ],
@@ -97,6 +102,7 @@ MEASURED = {
     "join": ["join_3_median_ms", "join_3_of_bare_loop", "store_commands_per_node_3"],
     "no_pause": ["pause_run_listen_max_ms", "failed_requests_plain"],
     "rest": ["store_commands_s_3", "packets_per_node_s_3", "agent_memory_mib"],
+    "rollout": [r"rollout_8_s", "growth_of_slow_bytes_per_node", "growth_of_metrics_cpu"],
     "soak": ["memory_growth_mib", "files_growth", "tasks_growth", "upgrades"],
     "startup": ["import_of_python", "help_median_ms"],
 }
