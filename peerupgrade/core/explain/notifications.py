@@ -7,6 +7,7 @@ what it has told, so the next master neither repeats nor forgets anything.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
@@ -44,6 +45,7 @@ BOOKS = ("told", "told-url")  # where masters note what each receiver was told
 POSITION = "history"  # key of the newest entry that was told, or has failed
 _FAILED = "failed:"  # begins the keys of notifications that are repeated
 _RECENT_MS = 60_000  # the first master tells nothing older
+VARIANTS_MAX = 5  # of one kind of blocker; more are combined although their texts differ
 
 # What the store keeps: an id by `POSITION`, a time by code and subject, and failed notifications.
 Notified = dict[str, str]
@@ -96,21 +98,33 @@ def new_blockers(
 ) -> Iterator[tuple[Notification, Notified]]:
     """Yield what has held the upgrade for `blocked_s` and is not in `notified`, with its notes.
 
-    Blockers that differ only in their node are sent as one. What the cluster works on needs no
-    operator, and is left out.
+    Blockers that differ only in their node are sent as one, and so are all of a kind that has many
+    variants. What the cluster works on needs no operator, and is left out.
     """
-    groups: dict[str, dict[str, Blocker]] = {}
-    for key, one in sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms):
-        if key not in notified:
-            groups.setdefault(without_name(one.subject, one.evidence, one.remedy), {})[key] = one
-    for equal in groups.values():
+    waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
+    new = {key: one for key, one in waiting if key not in notified}
+    texts = {key: without_name(one.subject, one.evidence, one.remedy) for key, one in new.items()}
+    variants = Counter(code for code, _ in {(one.code, texts[key]) for key, one in new.items()})
+    groups: dict[tuple[str, str], dict[str, Blocker]] = {}
+    for key, one in new.items():
+        text = texts[key] if variants[one.code] <= VARIANTS_MAX else ""
+        groups.setdefault((one.code, text), {})[key] = one
+    for (_, same_text), equal in groups.items():
         (key, first), *others = equal.items()
         if now_ms - first.since_ms >= blocked_s * 1000:
-            names = join_names([one.subject for _, one in others])
-            also = f"; the same holds for {names}" if others else ""
+            also = others_text([one.subject for _, one in others], are_equal=bool(same_text))
             text, at_ms = f"{first.evidence}{also}; to do: {first.remedy}", first.since_ms
             found = Notification(id=f"{key} {at_ms}", event=BLOCKED, text=text, by="", at_ms=at_ms)
             yield found, dict.fromkeys(equal, str(at_ms))
+
+
+def others_text(names: Collection[str], *, are_equal: bool) -> str:
+    """Return the clause that names the other subjects of a combined blocker; "" if it has none."""
+    if not names:
+        return ""
+    if are_equal:
+        return f"; the same holds for {join_names(names)}"
+    return f"; similar blockers hold for {join_names(names)} (peerupgrade why -o json lists each)"
 
 
 def without_name(name: str, *texts: str) -> str:
