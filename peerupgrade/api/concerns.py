@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from peerupgrade.api.structs.board import Concern, Headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
-from peerupgrade.core.explain.notifications import without_name
+from peerupgrade.core.explain.notifications import VARIANTS_MAX, others_text, without_name
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.reasons import rollout_reasons
 
@@ -24,12 +25,21 @@ _ACTIONS = {
 
 
 def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Combine blockers that differ only in their node; the most urgent ones come first."""
-    groups: dict[tuple[object, ...], list[Blocker]] = {}
+    """Combine blockers that differ only in their node; the most urgent ones come first.
+
+    After a few variants of one kind, the rest of that kind is one concern.
+    """
+    groups: dict[tuple[object, str], list[Blocker]] = {}
+    variants = Counter[object]()
     for one in blockers:
-        key = (one.code, one.in_progress, without_name(one.subject, one.evidence, one.remedy))
-        groups.setdefault(key, []).append(one)
-    return tuple(sorted(map(_concern, groups.values()), key=_rank))
+        kind = (one.code, one.in_progress, one.urgent)
+        text = without_name(one.subject, one.evidence, one.remedy)
+        if (kind, text) not in groups:
+            variants[kind] += 1
+            text = text if variants[kind] <= VARIANTS_MAX else ""
+        groups.setdefault((kind, text), []).append(one)
+    found = (_concern(group, are_equal=bool(text)) for (_, text), group in groups.items())
+    return tuple(sorted(found, key=_rank))
 
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
@@ -41,16 +51,15 @@ def _rank(one: Concern) -> tuple[bool, bool]:
     return not one.urgent, one.in_progress
 
 
-def _concern(equal: Sequence[Blocker]) -> Concern:
-    first, others = equal[0], [one.subject for one in equal[1:]]
-    evidence, remedy = first.evidence, first.remedy
-    if others:
-        evidence += f"; the same holds for {join_names(others)}"
-        remedy = remedy if first.in_progress else f"for each of them: {remedy}"
+def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
+    first, others = group[0], [one.subject for one in group[1:]]
+    evidence, remedy = first.evidence + others_text(others, are_equal=are_equal), first.remedy
+    if others and not first.in_progress:
+        remedy = f"for each of them: {remedy}"
     return Concern(
         code=first.code,
-        subjects=tuple(one.subject for one in equal if one.subject),
-        since_ms=min((one.since_ms for one in equal if one.since_ms), default=None),
+        subjects=tuple(one.subject for one in group if one.subject),
+        since_ms=min((one.since_ms for one in group if one.since_ms), default=None),
         evidence=evidence,
         remedy=remedy,
         in_progress=first.in_progress,
@@ -70,7 +79,7 @@ def make_headline(
         return Headline(state="unknown", text="The state of the cluster is not known")
     concerns = shown_concerns(blockers)
     if concerns and concerns[0].urgent:
-        more = sum(one.urgent for one in concerns) - 1
+        more = sum(len(one.subjects) or 1 for one in concerns[1:] if one.urgent)
         also = f"; and {more} more" if more else ""
         return Headline(state="urgent", text=f"Action needed: {_short(concerns[0])}{also}")
     parts = [_short(one) for one in concerns[:1]]

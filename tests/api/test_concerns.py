@@ -20,3 +20,19 @@ def test_not_all_is_well_with_an_unhealthy_program_that_blocks_nothing():
     members = [Member(name="a", state="serving"), Member(name="b", state="unhealthy")]
     assert make_headline((), None, members[:1]).text == "All is well"
     assert make_headline((), None, members).text == "Action needed: unhealthy: b"
+
+
+def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
+    names = [f"n{number}" for number in range(100)]
+    down = [
+        Blocker(code="member_down", subject=name, evidence=f"{name}: last contact {at} s ago")
+        for at, name in enumerate(names)
+    ]
+    *shown, others, held = find_concerns([*down, Blocker(code="held", evidence="by ann")])
+    assert [one.evidence for one in shown] == [one.evidence for one in down[:5]]
+    assert others.subjects == tuple(names[5:])
+    assert others.evidence == (
+        "n5: last contact 5 s ago; similar blockers hold for n6, n7, n8, n9, n10 and 89 more"
+        " (peerupgrade why -o json lists each)"
+    )
+    assert held.code == "held"
