@@ -55,9 +55,28 @@ async def examine(
         return [*findings, Finding("error", "store", reply.reason, reply.hint)]
     assert isinstance(reply, SnapshotRead)
     findings += _check_record(reply.snapshot, partitions)
+    findings += await _check_connections(links[0], len(reply.snapshot.members))
     findings += await _check_notifications(store)
     findings += await _check_commands(store, reply.snapshot)
     return findings + await _check_other_primaries(links[0], cluster, reply.snapshot.record)
+
+
+async def _check_connections(link: RedisLink, members: int) -> list[Finding]:
+    """Warn about a limit that suffices only at rest, when a member has one connection."""
+    try:
+        with redis_errors(link.url, "examine it"):
+            async with aclosing(await link.connect()) as line:
+                limit = (await preflight(line)).connections_max
+    except PeerUpgradeError as error:
+        return [Finding("error", "store", error.message, error.hint)]
+    needed = 2 * members + 1  # the master has a third one
+    if not 0 < limit < needed:
+        return []
+    text = (
+        f"it accepts {limit} connections, but {members} members need up to {needed} in an upgrade"
+    )
+    hint = "increase its maxclients; programs that use collections need further connections"
+    return [Finding("warning", "store", text, hint)]
 
 
 async def _check_notifications(store: Store) -> list[Finding]:

@@ -601,6 +601,7 @@ class TestPreflight:
                 appendonly=True,
                 appendfsync="always",
                 uptime_s=facts.uptime_s,
+                connections_max=facts.connections_max,
             )
             assert problems(facts) == []
 

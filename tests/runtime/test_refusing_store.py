@@ -163,6 +163,26 @@ async def test_the_doctor_leaves_nothing_behind(raw, tmp_path):
         assert set(await raw.keys("*")) - {KEYS.lock} == before
 
 
+async def test_the_doctor_warns_if_the_members_can_need_more_connections(raw, tmp_path):
+    """At rest a member has one connection, so the limit is reached only in an upgrade."""
+    first = peerupgrade.Settings(
+        name="a", installed="1.0", store=raw.url, state_dir=str(tmp_path / "a"), quarantine_s=0.1
+    )
+    async with peerupgrade.Node(first) as node:
+        for name in "bcdefghijk":
+            other = replace(first, name=name, state_dir=str(tmp_path / name), on_stop="stay")
+            async with peerupgrade.Node(other):
+                pass
+        limit = await raw.config_get("maxclients")
+        await raw.config_set("maxclients", 22)
+        try:
+            (found,) = [one for one in await node.operations.doctor() if one.level == "warning"]
+        finally:
+            await raw.config_set("maxclients", limit["maxclients"])
+    assert found.text == "it accepts 22 connections, but 11 members need up to 23 in an upgrade"
+    assert "maxclients" in found.hint
+
+
 async def test_the_doctor_warns_of_another_number_of_partitions(raw, tmp_path):
     settings = peerupgrade.Settings(
         name="a", installed="1.0", store=raw.url, state_dir=str(tmp_path / "a"), quarantine_s=0.1

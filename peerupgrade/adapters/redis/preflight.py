@@ -20,6 +20,7 @@ class ServerFacts:
     Attributes:
         appendfsync: empty if the server does not allow CONFIG.
         needs_replicas: `min-replicas-to-write` is set.
+        connections_max: `maxclients`; 0 if the server does not report it.
     """
 
     product: Literal["redis", "valkey"]
@@ -33,6 +34,7 @@ class ServerFacts:
     appendfsync: str
     uptime_s: int
     needs_replicas: bool = False
+    connections_max: int = 0
 
 
 @dataclass(frozen=True)
@@ -62,6 +64,7 @@ async def preflight(line: Line) -> ServerFacts:
         appendfsync=await _appendfsync(line),
         uptime_s=int(info.get("uptime_in_seconds", 0)),
         needs_replicas="min_slaves_good_slaves" in info,
+        connections_max=int(info.get("maxclients", 0)),
     )
 
 
