@@ -56,7 +56,8 @@ class Settings:
         _Labels,
         about(
             NODE,
-            "Labels of the node. A rollout upgrades nodes with upgrade=last after all others.",
+            "Labels of the node. A rollout upgrades nodes with upgrade=last after all others."
+            " The store has all labels, gossip up to 1,000 bytes of them.",
         ),
     ] = field(default_factory=dict)
     state_dir: Annotated[

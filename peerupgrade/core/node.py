@@ -70,7 +70,7 @@ from peerupgrade.core.messages.inputs import (
     TurnStepEnded,
     TurnStepWaits,
 )
-from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet
+from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, fitting_labels
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done, Unverified
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
@@ -498,7 +498,7 @@ class NodeCore:
             operating=str(self.membership.operating or ""),
             membership=self.membership.member_state,
             zone=config.zone,
-            labels=config.labels,
+            labels=fitting_labels(config.labels),
         )
 
     def _receive_packet(self, now: float, packet: Packet) -> list[Effect]:

@@ -34,6 +34,7 @@ from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Leave
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.store import StoreState
+from peerupgrade.wire.frames import Frames
 from tests.core.bench import Bench
 from tests.core.builders import V, report_of
 from tests.core.members import commit, formed, operating
@@ -606,3 +607,13 @@ def test_an_address_does_not_bring_an_away_member_back():
     assert bench.store.members["a"].membership is MembershipState.AWAY
     bench.feed(SetAway(False)).settle()
     assert bench.store.members["a"].address == "http://127.0.0.1:80"
+
+
+@pytest.mark.parametrize("letter", ["k", "é"])
+def test_a_heartbeat_fits_into_a_datagram_whatever_the_labels(letter):
+    labels = {f"{number:03}{letter * 125}": letter * 128 for number in range(31)} | {"rack": "7"}
+    bench = operating(gossiping=GossipConfig("10.0.0.2:1"), labels=labels)
+    own, frames = bench.node.gossip.me, Frames("blue")
+    assert frames.open(frames.datagram(Update("a", Digest(), (own,)))).news == (own,)
+    assert own.labels["rack"] == "7"
+    assert bench.store.members["a"].labels == labels

@@ -37,6 +37,7 @@ from peerupgrade.core.messages.packets import (
     PingRequest,
     Table,
     Update,
+    fitting_labels,
 )
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.timers import Timers
@@ -567,7 +568,7 @@ def _assumed(member: Member) -> Heartbeat:
         member.gossip,
         operating=str(member.operating or ""),
         zone=member.zone,
-        labels=member.labels,
+        labels=fitting_labels(member.labels),
     )
 
 

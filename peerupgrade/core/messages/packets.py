@@ -20,6 +20,8 @@ from msgspec import Struct
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 
+_LABEL_BYTES_MAX, _LABEL_OVERHEAD_BYTES = 1_000, 4
+
 
 class Condition(StrEnum):
     """Reachability of a node."""
@@ -44,7 +46,7 @@ class Heartbeat(Struct, frozen=True):
         operating: the version it operates at; "": it does not operate.
         membership: its membership state.
         reported_by: the node that suspected or failed it; "" for the node's own heartbeats.
-        zone, labels: from its configuration.
+        zone, labels: from its configuration; see `fitting_labels`.
     """
 
     id: str
@@ -59,6 +61,19 @@ class Heartbeat(Struct, frozen=True):
     reported_by: str = ""
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
+
+
+def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the labels that a heartbeat has room for; the store has all of them.
+
+    A heartbeat must fit into a datagram, or its node could not refute a suspicion.
+    """
+    fitting, spare = {}, _LABEL_BYTES_MAX
+    for label, value in labels.items():
+        size = len(f"{label}{value}".encode()) + _LABEL_OVERHEAD_BYTES
+        if size <= spare:
+            fitting[label], spare = value, spare - size
+    return fitting
 
 
 class Digest(Struct, frozen=True):
