@@ -136,6 +136,21 @@ def test_a_slot_without_a_restart_is_returned_unused(slot, outcome):
     assert slot_request(shown, NOW_MS, ()) == ReturnSlot("a", BY, outcome)
 
 
+def test_a_slot_is_returned_only_after_its_member_has_confirmed():
+    ended = at(TurnStep.UNDRAIN, TurnState.ENDED)
+    early = member("a", "2.0", turn_progress=ended, operating_revision=0)
+    turns = rollout(turn(), turn("b"), budget=2)
+    shown = view(early, member("b", "2.0", turn_progress=ended), slots="ab", rollout=turns)
+    assert slot_request(shown, NOW_MS, set("ab")) == ReturnSlot("b", BY, SlotOutcome.UP)
+    assert slot_request(view(early, slots="a", rollout=rollout(turn())), NOW_MS, {"a"}) is None
+
+
+def test_a_member_that_went_down_before_its_turn_does_not_stop_the_others():
+    away = member("a", membership=MembershipState.AWAY)
+    shown = view(away, member("b"), member("c"), slots="a", rollout=rollout(budget=2))
+    assert slot_request(shown, NOW_MS, {"a"}) == TakeSlot("b", BY, 2, revision=10)
+
+
 def test_the_turn_of_a_member_that_has_left_ends():
     shown = view(member("b"), slots=["a"], rollout=rollout(turn()))
     assert slot_request(shown, NOW_MS, ()) == ReturnSlot("a", BY, SlotOutcome.GONE)
