@@ -290,6 +290,25 @@ def test_an_abandoned_upgrade_says_what_the_node_will_have(restores, said):
     assert said in step.evidence
 
 
+@pytest.mark.parametrize(
+    ("gossip", "unreachable", "progress", "is_urgent"),
+    [
+        ("", "", at(), True),
+        ("10.0.0.1:7946", "", at(), True),
+        ("10.0.0.1:7946", "a", at(), False),
+        ("", "", at(TurnStep.DRAIN, note="3 jobs are running"), False),
+    ],
+    ids=["no gossip", "alive, perhaps without the store", "gossip tells", "it says why it waits"],
+)
+def test_a_step_without_a_report_becomes_urgent(gossip, unreachable, progress, is_urgent):
+    long = member("a", turn_progress=progress, gossip=gossip, changed_at_ms=NOW_MS)
+    shown = view(long, slots=["a"], rollout=rollout(turn()))
+    (_, step) = find_blockers(shown, NOW_MS + 3_600_000, set(unreachable))
+    assert step.is_urgent == ("can reach the store" in step.remedy) == is_urgent
+    assert "no action" not in step.remedy
+    assert step.in_progress  # it may just be slow, so a fleet goes on waiting
+
+
 def test_pending_members_have_no_remedy_of_their_own():
     shown = view(member("a", "2.0"), member("b"), member("c"), rollout=rollout(turn("b")))
     assert ("older_version", "b") not in codes(shown)

@@ -6,6 +6,8 @@ import pytest
 
 from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.receivers import ReceiverError
 
@@ -215,3 +217,22 @@ async def test_a_few_different_blockers_are_sent_one_by_one(cluster, receiver):
         await cluster.start(f"n{number}", f"1.{number}")
     await cluster.advance(minutes=30)
     assert len(receiver.texts()) == 2
+
+
+@pytest.mark.parametrize("step", ["prepare", "drain", "install"])
+async def test_a_node_without_gossip_that_dies_in_a_step_is_told(cluster, receiver, step):
+    async def never_ends(_context):
+        await asyncio.Event().wait()
+
+    await start(cluster, receiver, "a", events=["blocked"], blocked_s=60)
+    await cluster.start("b", "1.0", lambda node: node.on_turn(step)(never_ends))
+    operations = cluster.nodes["a"].operations
+    await operations.run_command(StartRollout(parse_version("2.0"), "ann"))
+    await cluster.advance(seconds=5)
+    await cluster.crash("b")
+    await cluster.advance(minutes=14)
+    assert receiver.got == []  # the step may take that long
+    await cluster.advance(minutes=2)
+    (text,) = receiver.texts()
+    assert "peerupgrade upgrade skip b" in text
+    assert not any("no action" in one.remedy for one in operations.cached_report().blockers)

@@ -160,5 +160,7 @@ def refusals(notified: Notified) -> list[str]:
 
 def _waiting(blockers: Iterable[Blocker]) -> dict[str, Blocker]:
     return {
-        f"{one.code} {one.subject}": one for one in blockers if not one.code.has(Trait.IN_PROGRESS)
+        f"{one.code} {one.subject}": one
+        for one in blockers
+        if one.is_overdue or not one.code.has(Trait.IN_PROGRESS)
     }

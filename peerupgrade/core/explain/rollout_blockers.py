@@ -12,7 +12,7 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Health, HealthState, Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout import Rollout, TurnStep
 from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
@@ -37,6 +37,7 @@ from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
 _SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
+_SILENT_MS = 900_000  # longer than the default time limit of a step
 
 
 def rollout_blockers(
@@ -62,8 +63,11 @@ def rollout_blockers(
             yield reasons.turn_not_begun(turn, responds=responds and asked_now)
         else:
             stopped = is_stopped(progress, turn)
-            yield reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
-    yield from _preparing(snapshot, rollout)
+            step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
+            is_waiting = progress.step is TurnStep.DRAIN and bool(progress.note)  # perhaps for days
+            is_explained = is_waiting or turn.node in unreachable  # gossip adds its own reason
+            yield step if is_explained else _with_silence(step, turn.node, now_ms)
+    yield from _preparing(snapshot, rollout, now_ms)
     yield from _paused(snapshot, rollout, unreachable)
     if not rollout.aborted:
         if pending:
@@ -90,7 +94,13 @@ def _responds(member: Member, unreachable: Collection[str]) -> bool:
     return bool(member.gossip) and member.id not in unreachable
 
 
-def _preparing(snapshot: Snapshot, rollout: Rollout) -> Iterator[Blocker]:
+def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
+    """Let an operator look at a step that lasts: its node may be dead, or without the store."""
+    is_silent = 0 < step.since_ms <= now_ms - _SILENT_MS and step.in_progress
+    return reasons.silent(step, name) if is_silent else step
+
+
+def _preparing(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
     """Yield failed preparations, and all others as one reason."""
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
@@ -100,7 +110,8 @@ def _preparing(snapshot: Snapshot, rollout: Rollout) -> Iterator[Blocker]:
         yield reasons.turn_step(turn, member, progress, stopped=True, responds=True)
     names = [turn.node for turn in rollout.preparing if turn not in failed]
     if names:
-        yield reasons.preparing(rollout, names, len(unprepared_names(snapshot)))
+        found = reasons.preparing(rollout, names, len(unprepared_names(snapshot)))
+        yield _with_silence(found, names[0], now_ms)
 
 
 def drained_blockers(snapshot: Snapshot) -> list[Blocker]:

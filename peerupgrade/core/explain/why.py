@@ -101,7 +101,7 @@ def without_false_alarms(
 
 def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
     """Let a rollout say that no action is needed only if that holds for every other reason."""
-    if all(blocker.in_progress for blocker in blockers):
+    if all(blocker.in_progress and not blocker.is_overdue for blocker in blockers):
         return list(blockers)
     return [
         may_need_action(blocker) if blocker.code is under_way.code else blocker

@@ -256,6 +256,13 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     return Blocker(step_runs.code, name, since_ms, evidence, action, may_be_gone=not responds)
 
 
+def silent(step: Blocker, name: str) -> Blocker:
+    """Return the reason of a running step for the case that its node has long reported nothing."""
+    then = step.action.replace(_WAIT, "wait")
+    action = f"check that {name} runs and can reach the store; if so, {then}"
+    return replace(step, action=action, is_overdue=True)
+
+
 @reason("Do it, then send SIGHUP to the agent.", Trait.STOPPED_STEP)
 def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     """A step waits for an operator."""
