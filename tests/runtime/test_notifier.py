@@ -201,22 +201,19 @@ async def test_equal_blockers_of_several_nodes_are_sent_as_one(cluster, receiver
     assert "the same holds for n3" in text
 
 
-async def test_many_blockers_of_one_kind_are_sent_as_one_although_they_differ(cluster, receiver):
+@pytest.mark.parametrize(
+    ("others", "messages", "said"),
+    [(2, 2, "n1 has 1.1"), (8, 1, "similar blockers hold for n1, n2, n3, n4, n5 and 2 more")],
+    ids=["a few: one by one", "many: as one"],
+)
+async def test_different_blockers_of_one_kind(cluster, receiver, others, messages, said):
     await start(cluster, receiver, "a", events=["blocked"])
-    for number in range(1, 9):
+    for number in range(1, others + 1):
         await cluster.start(f"n{number}", f"1.{number}")
     await cluster.advance(minutes=30)
-    (text,) = receiver.texts()
-    assert "a has 1.0" in text
-    assert "similar blockers hold for n1, n2, n3, n4, n5 and 2 more" in text
-
-
-async def test_a_few_different_blockers_are_sent_one_by_one(cluster, receiver):
-    await start(cluster, receiver, "a", events=["blocked"])
-    for number in range(1, 3):
-        await cluster.start(f"n{number}", f"1.{number}")
-    await cluster.advance(minutes=30)
-    assert len(receiver.texts()) == 2
+    assert len(receiver.texts()) == messages
+    assert "a has 1.0" in receiver.texts()[0]
+    assert said in receiver.texts()[-1]
 
 
 @pytest.mark.parametrize("step", ["prepare", "drain", "install"])
