@@ -156,6 +156,17 @@ def command(shown, asked):
     return apply_command(shown, asked).rollout
 
 
+@pytest.mark.parametrize("asked", [RetryNode("a", "ann"), ResumeRollout("ann")])
+def test_a_preparation_that_is_repeated_much_later_is_not_overdue(asked):
+    stuck = rollout(order("a"), order("b"), pause=Hold("a", "a: prepare failed", 1))
+    members = (able("a", FAILED), able("b", FAILED))
+    again = command(replace(view(*members, rollout=stuck), now_ms=NOW_MS), asked)
+    shown = view(*members, rollout=again)
+    for later_ms, is_overdue in ((1000, False), (3_600_000, True)):
+        found = find_blockers(shown, NOW_MS + later_ms)
+        assert [one.is_overdue for one in found if one.code == "preparing"] == [is_overdue]
+
+
 def test_operators_retry_one_preparation_or_all():
     stuck = rollout(order("a"), order("b"), pause=Hold("a", "a: prepare failed", 1))
     shown = view(able("a", FAILED), able("b", FAILED), rollout=stuck)

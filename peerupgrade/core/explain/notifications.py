@@ -99,7 +99,7 @@ def new_blockers(
     """Yield what has held the upgrade for `blocked_s` and is not in `notified`, with its notes.
 
     Blockers that differ only in their node are sent as one, and so are all of a kind that has many
-    variants. What the cluster works on needs no operator, and is left out.
+    variants. What the cluster works on is left out, unless it is overdue.
     """
     waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
     new = {key: one for key, one in waiting if key not in notified}

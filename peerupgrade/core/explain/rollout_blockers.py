@@ -12,7 +12,7 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Health, HealthState, Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import Rollout, TurnStep
+from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
@@ -33,7 +33,7 @@ from peerupgrade.core.rollout.order import next_candidate
 from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_names
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
-from peerupgrade.core.rollout.turns import is_stopped, turn_progress
+from peerupgrade.core.rollout.turns import drain_waits, is_stopped, turn_progress
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
 _SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
@@ -64,8 +64,8 @@ def rollout_blockers(
         else:
             stopped = is_stopped(progress, turn)
             step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
-            is_waiting = progress.step is TurnStep.DRAIN and bool(progress.note)  # perhaps for days
-            is_explained = is_waiting or turn.node in unreachable  # gossip adds its own reason
+            # Gossip adds its own reason about an unreachable member.
+            is_explained = drain_waits(progress) or turn.node in unreachable
             yield step if is_explained else _with_silence(step, turn.node, now_ms)
     yield from _preparing(snapshot, rollout, now_ms)
     yield from _paused(snapshot, rollout, unreachable)
@@ -108,7 +108,8 @@ def _preparing(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Iterator[Bl
         progress = turn_progress(member, turn)
         assert progress is not None
         yield reasons.turn_step(turn, member, progress, stopped=True, responds=True)
-    names = [turn.node for turn in rollout.preparing if turn not in failed]
+    oldest_first = sorted(rollout.preparing, key=lambda turn: turn.at_ms)
+    names = [turn.node for turn in oldest_first if turn not in failed]
     if names:
         found = reasons.preparing(rollout, names, len(unprepared_names(snapshot)))
         yield _with_silence(found, names[0], now_ms)

@@ -149,7 +149,7 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     return Blocker(
         preparing.code,
         "",
-        min(turn.at_ms for turn in rollout.preparing),
+        min(turn.at_ms for turn in rollout.preparing if turn.node in names),
         f"{rollout.version} is being prepared on {join_names(names)}, and no node is taken down"
         f" before all have it ready; nodes left: {left}",
         f"wait; or leave a node out if it does not respond: peerupgrade upgrade skip {names[0]}",

@@ -533,7 +533,7 @@ def _resume(snapshot: Snapshot, rollout: Rollout) -> Rollout:
             hint=f"fix it, or: peerupgrade upgrade skip {member.id}, or {abort_command(rollout)}",
         )
     failed = failed_preparations(snapshot, rollout)
-    resumed = replace(retry_preparations(rollout, failed), pause=None, failed=())
+    resumed = replace(retry_preparations(rollout, failed, snapshot.now_ms), pause=None, failed=())
     if pending_members(snapshot):
         return resumed
     # The bake time starts again, and so does the probation.
@@ -543,7 +543,7 @@ def _resume(snapshot: Snapshot, rollout: Rollout) -> Rollout:
 def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
     preparation = rollout.preparation_of(node)
     if preparation in failed_preparations(snapshot, rollout):
-        return retry_preparations(lift_pause_of(rollout, node), (preparation,))
+        return retry_preparations(lift_pause_of(rollout, node), (preparation,), snapshot.now_ms)
     turn, pending = rollout.turn_of(node), {member.id for member in pending_members(snapshot)}
     if turn is None and node in rollout.failed and node not in pending:  # else it is rolled back
         return take_in(rollout, node)

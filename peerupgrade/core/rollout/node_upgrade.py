@@ -43,7 +43,7 @@ from peerupgrade.core.model.member import Health, HealthState, MembershipState, 
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.node_preparation import NodePreparation
-from peerupgrade.core.rollout.turns import short_note
+from peerupgrade.core.rollout.turns import drain_waits, short_note
 
 _STEPS = tuple(step for step in TurnStep if step is not TurnStep.PREPARE)  # see `NodePreparation`
 _AFTER_INSTALL = (TurnStep.RETURN, TurnStep.UNDRAIN)
@@ -259,7 +259,7 @@ class NodeUpgrade:
 
     def _run_step(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         if self.running is not None:
-            if abandoned and progress.step is TurnStep.DRAIN and progress.note:
+            if abandoned and drain_waits(progress):
                 return self._end_wait()
             return self._interrupt_step(progress)
         if self.preparation.running is not None:  # mutant: R34p

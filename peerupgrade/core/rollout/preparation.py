@@ -105,10 +105,10 @@ def next_preparations(
     return (*kept, *(Turn(record.next_id, name, rollout.version, now_ms) for name in waiting))
 
 
-def retry_preparations(rollout: Rollout, turns: Collection[Turn]) -> Rollout:
+def retry_preparations(rollout: Rollout, turns: Collection[Turn], now_ms: int) -> Rollout:
     """Let members prepare again."""
     preparing = tuple(
-        replace(turn, attempt=turn.attempt + 1) if turn in turns else turn
+        replace(turn, attempt=turn.attempt + 1, at_ms=now_ms) if turn in turns else turn
         for turn in rollout.preparing
     )
     return replace(rollout, preparing=preparing)

@@ -42,6 +42,11 @@ def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
     return progress.attempt >= turn.attempt and not progress.is_abandoned(turn)
 
 
+def drain_waits(progress: TurnProgress) -> bool:
+    """True if a drain step has said what it waits for; that may take days."""
+    return progress.step is TurnStep.DRAIN and bool(progress.note)
+
+
 def is_over(member: Member | None, turn: Turn) -> bool:
     """True if the upgrade is complete or the member has left the cluster."""
     progress = turn_progress(member, turn)
