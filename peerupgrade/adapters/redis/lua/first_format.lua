@@ -2,9 +2,11 @@
 --
 -- KEYS: record, members, steps, lock, collections. ARGV: nothing, or the digest of what was read,
 -- and the new hashes as JSON. Refuses while a master of an older release holds the lock. If another
--- node has replaced it already, that is the end; if something has changed, it must be read again.
+-- node has replaced it already, or it was deleted, that is the end; if something has changed, it must
+-- be read again.
 local LOCK, COLLECTIONS = KEYS[4], KEYS[5]
-if redis.call('HEXISTS', KEYS[1], 'scheme') == 1 then
+local is_gone = redis.call('HEXISTS', KEYS[1], 'generation') == 0
+if is_gone or redis.call('HEXISTS', KEYS[1], 'scheme') == 1 then
   return {'converted'}
 elseif redis.call('EXISTS', LOCK) == 1 then
   return {'in_use', redis.call('HGET', KEYS[1], 'master') or ''}
