@@ -103,6 +103,13 @@ STATES = {  # begin, end, the server's words, the remedy, what the doctor says
 }
 
 
+async def at_rest(node):
+    async with asyncio.timeout(120):
+        await node.wait_operating()
+        while (await node.operations.report()).blockers:
+            await asyncio.sleep(0.05)
+
+
 async def blocked(node):
     """The reasons, once the store is among them."""
     async with asyncio.timeout(120):
@@ -132,7 +139,7 @@ async def test_it_is_a_reason_of_its_own(state, formed, raw, tmp_path, caplog):
     try:
         await node.start()
         if formed:
-            await node.wait_operating()
+            await at_rest(node)  # else a commit could repair the record
             await begin(raw, tmp_path)
         await asyncio.sleep(1.0)  # long enough for a master to lose its lock
         report = await blocked(node)
@@ -147,10 +154,7 @@ async def test_it_is_a_reason_of_its_own(state, formed, raw, tmp_path, caplog):
         if not formed:
             assert words in caplog.text
         await end(raw)
-        async with asyncio.timeout(120):
-            await node.wait_operating()
-            while (await node.operations.report()).blockers:
-                await asyncio.sleep(0.05)
+        await at_rest(node)
     finally:
         await node.stop()
 

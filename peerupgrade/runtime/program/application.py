@@ -7,6 +7,7 @@ import logging
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
@@ -140,6 +141,7 @@ class ApplicationRunner:
         self._feed = feed
         self._spawn = spawn
         self._switching = asyncio.Lock()
+        self._had_version = False  # before its last switch; else the node starts, or returns, alone
         self._running_hooks = asyncio.Lock()
         self._hooks: asyncio.Task[None] | None = None
         self._hooks_failed: HooksFailed | None = None
@@ -151,7 +153,9 @@ class ApplicationRunner:
             case Switch():
                 self._spawn(self._switch(effect))
             case Drain(behaviour, attempt) if self._application.guards.are_drained(behaviour):
-                asyncio.get_running_loop().call_later(_CONFIRM_S, self._feed, Drained(attempt))
+                loop = asyncio.get_running_loop()
+                soon = partial(loop.call_later, _CONFIRM_S) if self._had_version else loop.call_soon
+                soon(self._feed, Drained(attempt))
             case Drain(behaviour, attempt):
                 self._spawn(self._drain(behaviour, attempt))
             case RunHooks():
@@ -182,6 +186,7 @@ class ApplicationRunner:
                 self._feed(SwitchFailed(effect.attempt, _one_line(error)))
             else:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
+                self._had_version = effect.previous is not None
                 self._feed(Switched(effect.attempt))
 
     async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
