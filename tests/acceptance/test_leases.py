@@ -12,12 +12,14 @@ LEASE = {"lease_s": "1.0", "guard_max_s": "0.2", "on_stop": "stay"}
 
 
 async def operate_at(agents, version, *names):
+    """Wait until only these are members, at a version. Gossip also lists excluded nodes."""
+
     async def reached():
         found = await agents.members("a")
-        shown = {name: found.get(name, {}).get("operating") for name in names}
-        return shown == dict.fromkeys(names, version) and found
+        shown = {name: one["operating"] for name, one in found.items() if one["registered"]}
+        return shown == dict.fromkeys(names, version)
 
-    return await eventually(reached, 120)
+    await eventually(reached, 120)
 
 
 async def test_an_upgrade_completes_without_a_dead_member(agents):
@@ -25,8 +27,7 @@ async def test_an_upgrade_completes_without_a_dead_member(agents):
     agents.signal("c", signal.SIGKILL)
     for name in "ab":
         agents.install(name, "2.0")
-    found = await operate_at(agents, "2.0", "a", "b")
-    assert not found["c"]["registered"]
+    await operate_at(agents, "2.0", "a", "b")
     _, history, _ = await agents.ask("a", "history")
     (entry,) = [one for one in history["entries"] if one["kind"] == "excluded"]
     assert entry["by"] in ("a", "b")
@@ -39,12 +40,7 @@ async def test_an_upgrade_completes_without_a_dead_member(agents):
 async def test_a_member_paused_past_its_lease_returns_without_a_restart(agents):
     await agents.form("a", "b", "c", **LEASE)
     agents.signal("c", signal.SIGSTOP)
-
-    async def removed():
-        return not (await agents.members("a"))["c"]["registered"]
-
-    await eventually(removed)
+    await operate_at(agents, "1.0", "a", "b")
     agents.signal("c", signal.SIGCONT)
     await operate_at(agents, "1.0", "a", "b", "c")
-    assert (await agents.members("a"))["c"]["registered"]
     assert agents.running["c"].poll() is None
