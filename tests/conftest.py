@@ -11,8 +11,10 @@ from peerupgrade import secrecy
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.agent.signals import release_signals
 from tests.support.environment import allow_downloads, isolate
+from tests.support.server import close_late_connections
 
 isolate()
+close_late_connections()
 
 # Unless a test names another server, it starts the one that is installed with peerupgrade, so that
 # tests do the same on every machine.

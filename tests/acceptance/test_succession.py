@@ -1,7 +1,7 @@
 """One machine, no load balancer: its service is upgraded, and no request fails."""
 
-import asyncio
 import signal
+import socket
 import sys
 from contextlib import asynccontextmanager
 
@@ -142,26 +142,18 @@ async def test_the_program_ends_with_its_agent_and_frees_the_address(agents):
 
 
 async def test_a_taken_port_is_named_and_the_start_repeated(agents):
-    address = f"127.0.0.1:{free_port()}"
-    other = await _listen(address)
-    agents.start("a", run=RUN_ACTIVATED, run_listen=address)
-
     async def said():
         return f"cannot listen on {address} (Address already in use)" in _log(agents)
 
-    await eventually(said)
-    other.close()
-    await other.wait_closed()
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        address = "{}:{}".format(*other.getsockname())
+        agents.start("a", run=RUN_ACTIVATED, run_listen=address)
+        await eventually(said)
     await eventually(lambda: answers(address))
 
 
 def _log(agents):
     return (agents.directory / "a.log").read_text()
-
-
-async def _listen(address):
-    host, _, port = address.rpartition(":")
-    return await asyncio.start_server(lambda _reader, writer: writer.close(), host, int(port))
 
 
 APPLICATION = """

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 import ssl
 
 import pytest
@@ -105,9 +106,8 @@ async def test_a_url_that_answers_otherwise_is_not(status):
 
 
 async def test_an_address_that_accepts_connections_is_healthy():
-    server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
-    address = "{}:{}".format(*server.sockets[0].getsockname())
-    async with server:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = "{}:{}".format(*server.getsockname())
         assert await asked(health_address=address) == ""
     assert (await asked(health_address=address)).startswith(f"nothing listens on {address}")
     assert "does not answer" in await asked(health_url=f"http://{address}/")

@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 from enum import Flag, auto
 
+from tests.support.server import stop_listening
+
 _CHUNK_BYTES = 65536
 
 
@@ -36,11 +38,9 @@ class Proxy:
         return self
 
     async def __aexit__(self, *_):
-        self._server.close()
         self.target = None
         self.heal()
-        for _ in range(5):  # until connections that were just accepted have reached `_serve`
-            await asyncio.sleep(0)
+        await stop_listening(self._server)
         self.cut()
         await asyncio.gather(*self._tasks)
 

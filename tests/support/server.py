@@ -1,7 +1,31 @@
-"""A server in the test's own process."""
+"""Servers in the test's own process."""
 
 import asyncio
 import contextlib
+from asyncio.selector_events import BaseSelectorEventLoop
+
+
+def close_late_connections():
+    """Close a connection whose server ends between accepting and serving it.
+
+    asyncio leaves it to the garbage collector, whose warning then fails whichever test is running.
+    """
+    serve = BaseSelectorEventLoop._accept_connection2
+
+    async def serve_or_close(loop, protocol, connection, extra, tls, server, *more, **named):
+        if server.is_serving():
+            await serve(loop, protocol, connection, extra, tls, server, *more, **named)
+        else:
+            connection.close()
+
+    BaseSelectorEventLoop._accept_connection2 = serve_or_close
+
+
+async def stop_listening(server):
+    """Close a server, and wait until all connections that it has accepted reach its handler."""
+    server.close()
+    for _ in range(5):
+        await asyncio.sleep(0)
 
 
 @contextlib.asynccontextmanager
@@ -13,9 +37,12 @@ async def answering(handler, **options):
         writers.append(writer)
         await handler(reader, writer)
 
-    async with await asyncio.start_server(serve, "127.0.0.1", 0, **options) as server:
+    server = await asyncio.start_server(serve, "127.0.0.1", 0, **options)
+    try:
         yield server.sockets[0].getsockname()[1]
-    for writer in writers:
-        writer.close()
-        with contextlib.suppress(OSError):
-            await writer.wait_closed()
+    finally:
+        await stop_listening(server)
+        for writer in writers:
+            writer.close()
+            with contextlib.suppress(OSError):
+                await writer.wait_closed()

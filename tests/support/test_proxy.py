@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from tests.support.proxy import Proxy, Way
+from tests.support.server import answering
 
 pytestmark = pytest.mark.asyncio
 
@@ -23,10 +24,7 @@ async def behind_proxy():
             writer.write(data)
         writer.close()
 
-    async with (
-        await asyncio.start_server(answer, "127.0.0.1", 0) as server,
-        Proxy(server.sockets[0].getsockname()) as proxy,
-    ):
+    async with answering(answer) as port, Proxy(("127.0.0.1", port)) as proxy:
         reader, writer = await asyncio.open_connection("127.0.0.1", proxy.port)
         writer.write(b"1")
         assert await reader.readexactly(1) == b"1"
