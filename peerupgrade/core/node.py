@@ -222,7 +222,7 @@ class NodeCore:
             effects += self.mastership.resign(now, self.lock.ttl_s / 3)
         must_hand_over = self.master.hooks.needs_other_master or self.master.must_hand_over
         if must_hand_over and self.master.epoch == self.mastership.epoch != 0:
-            effects += self.mastership.hand_over(now)
+            effects += self.mastership.make_way(now)
         if self.mastership.holding and self.master.epoch != self.mastership.epoch:
             effects += self.master.begin(now, self.mastership.epoch, self.mastership.token, durable)
         elif not self.mastership.holding and self.master.epoch:

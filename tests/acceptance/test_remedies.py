@@ -14,6 +14,7 @@ from redis.asyncio import Redis
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.keys import Keys, partition_names
+from peerupgrade.core.explain import rollout_blockers
 from peerupgrade.core.messages.inputs import ContractedEarly
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.raising.blockers import raise_blockers
@@ -422,6 +423,32 @@ async def test_no_master(walk, tmp_path):
         await walk.blocked("no_master", "a", "start the lock servers that are down")
         await one.start()
         await walk.freed("no_master", "a")
+
+
+@walks("handover")
+async def test_handover(walk, tmp_path, monkeypatch):
+    told = []
+
+    async def receive(notification):
+        told.append(notification.text)
+
+    async def is_told():
+        return any(text.startswith("a is next, and waits") for text in told)
+
+    monkeypatch.setattr(rollout_blockers, "_HANDOVER_MS", 1000)
+    async with EmbeddedServer(tmp_path / "l1") as one, EmbeddedServer(tmp_path / "l2") as two:
+        await one.stop()
+        await two.stop()
+        await walk.form("a", register=lambda node: node.on_notification(receive, blocked_s=0))
+        other = await walk.start("b", "2.0", lock_servers=(one.url, two.url))
+        await other.wait_operating()
+        await walk.command("upgrade", "start", "2.0")
+        for asked in "ab":
+            await walk.blocked("handover", "a", "the lock servers", asked=asked)
+        await walk.until(is_told)
+        await one.start()
+        await walk.freed("handover", "a")
+        assert (await walk.record()).master == "b"
 
 
 @walks("suspended")

@@ -173,6 +173,19 @@ def test_a_master_that_hands_over_skips_the_next_lease():
     assert mastership.receive_release(4.1) != []
 
 
+@pytest.mark.parametrize(("epoch", "stays"), [(8, True), (9, False)], ids=["nobody", "another"])
+def test_a_master_that_nobody_took_over_from_stays_for_a_lease(epoch, stays):
+    mastership = holding(1)
+    mastership.make_way(1.0)
+    mastership.contend(4.0)
+    mastership.lock_replied(4.01, 0, mastership.round, YES)
+    mastership.claim_replied(4.02, Claimed(epoch, View(None, "")))
+    mastership.make_way(4.03)
+    assert mastership.holding == stays
+    mastership.make_way(7.03)
+    assert not mastership.holding
+
+
 def test_a_heartbeat_ends_the_report_of_a_lost_quorum():
     mastership = made()
     mastership.contend(0.0)

@@ -230,6 +230,16 @@ def test_the_master_hands_over_when_it_is_next():
     assert not should_hand_over(view(master, other, master="b"), NOW_MS)
 
 
+@pytest.mark.parametrize(("waited_ms", "is_urgent"), [(0, False), (59_000, False), (60_000, True)])
+def test_a_handover_that_lasts_becomes_urgent(waited_ms, is_urgent):
+    running = replace(rollout(soak_ms=600_000), turn_ended_at_ms=NOW_MS)
+    shown = view(member("a"), member("b", "2.0"), master="a", rollout=running)
+    (_, found) = find_blockers(shown, NOW_MS + 600_000 + waited_ms)
+    assert (found.code, found.subject, found.is_urgent) == ("handover", "a", is_urgent)
+    assert ("lock servers" in found.remedy) == is_urgent
+    assert found.in_progress  # it ends by itself once another node can be elected
+
+
 def test_the_master_does_not_hand_over_to_an_unreachable_member():
     shown = view(member("a"), member("b", "2.0"), master="a", rollout=rollout(budget=2))
     assert not should_hand_over(shown, NOW_MS, {"b"})

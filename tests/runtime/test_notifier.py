@@ -233,3 +233,17 @@ async def test_a_node_without_gossip_that_dies_in_a_step_is_told(cluster, receiv
     (text,) = receiver.texts()
     assert "peerupgrade upgrade skip b" in text
     assert not any("no action" in one.remedy for one in operations.cached_report().blockers)
+
+
+async def test_a_master_that_nobody_takes_over_from_is_told(cluster, receiver):
+    await start(cluster, receiver, "a", events=["blocked", "master"], blocked_s=60)
+    await cluster.start("b", "2.0")
+    await cluster.advance(seconds=5)
+    receiver.got.clear()
+    await cluster.crash("b")  # without gossip, it still counts as up
+    operations = cluster.nodes["a"].operations
+    await operations.run_command(StartRollout(parse_version("2.0"), "ann"))
+    await cluster.advance(minutes=10)
+    assert receiver.events() == ["master", "blocked"]  # it is elected again and again
+    assert receiver.texts()[1].startswith("a is next, and waits until another node is master")
+    assert not any("no action" in one.remedy for one in (await operations.report()).blockers)

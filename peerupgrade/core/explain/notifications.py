@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import zip_longest
 from typing import Any
 
 import msgspec
@@ -45,6 +46,7 @@ BOOKS = ("told", "told-url")  # where masters note what each receiver was told
 POSITION = "history"  # key of the newest entry that was told, or has failed
 _FAILED = "failed:"  # begins the keys of notifications that are repeated
 _RECENT_MS = 60_000  # the first master tells nothing older
+_ELECTED_AGAIN_MS = 300_000  # the same master is not told again within this time
 VARIANTS_MAX = 5  # of one kind of blocker; more are combined although their texts differ
 
 # What the store keeps: an id by `POSITION`, a time by code and subject, and failed notifications.
@@ -70,21 +72,30 @@ class Notification(Struct, frozen=True, kw_only=True):
 
 
 def new_changes(
-    history: Iterable[Mapping[str, str]], notified: Notified, events: Collection[str], now_ms: int
+    history: Sequence[Mapping[str, str]], notified: Notified, events: Collection[str], now_ms: int
 ) -> list[Notification]:
     """Return what was not told yet, oldest first; `history`: newest first."""
     position, found = notified.get(POSITION), []
-    for entry in history:
+    for entry, earlier in zip_longest(history, history[1:]):
         at_ms = int(entry["at_ms"])
         if entry["id"] == position or (position is None and at_ms < now_ms - _RECENT_MS):
             break
         event = _event_of(entry["kind"])
-        if event in events:
+        if event in events and not (earlier and _is_same_master(entry, earlier)):
             text = change_text(entry["kind"], entry["before"], entry["after"], entry["inputs"])
             found.append(
                 Notification(id=entry["id"], event=event, text=text, by=entry["by"], at_ms=at_ms)
             )
     return found[::-1]
+
+
+def _is_same_master(entry: Mapping[str, str], earlier: Mapping[str, str]) -> bool:
+    """True if a master was soon elected again, as happens while no other node can take over."""
+    return (
+        entry["kind"] == earlier["kind"] == HistoryKind.MASTER
+        and entry["by"] == earlier["by"]
+        and int(entry["at_ms"]) < int(earlier["at_ms"]) + _ELECTED_AGAIN_MS
+    )
 
 
 def _event_of(kind: str) -> str:

@@ -29,7 +29,7 @@ from peerupgrade.core.rollout.members import (
     unhealthy_names,
     upgraded_names,
 )
-from peerupgrade.core.rollout.order import next_candidate
+from peerupgrade.core.rollout.order import next_candidate, should_hand_over
 from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_names
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
@@ -37,6 +37,7 @@ from peerupgrade.core.rollout.turns import drain_waits, is_stopped, turn_progres
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
 _SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
+_HANDOVER_MS = 60_000  # longer than several elections
 _SILENT_MS = 900_000  # longer than the default time limit of a step
 
 
@@ -87,6 +88,17 @@ def rollout_blockers(
     following = next_candidate(snapshot, now_ms, unreachable) if has_room else None
     if following is not None:
         yield from _no_slot(snapshot, rollout, following, now_ms, unreachable)
+        if following.id == record.master and should_hand_over(snapshot, now_ms, unreachable):
+            yield _handover(snapshot, rollout, following.id, now_ms)
+
+
+def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) -> Blocker:
+    """Return the reason about a master that is next.
+
+    The store does not know when a pause or a closed window ended, so these count as waiting, too.
+    """
+    since_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, soaks_until_ms(snapshot))
+    return reasons.handover(master, since_ms, is_overdue=now_ms >= since_ms + _HANDOVER_MS)
 
 
 def _responds(member: Member, unreachable: Collection[str]) -> bool:

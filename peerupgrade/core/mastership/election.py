@@ -106,6 +106,8 @@ class Mastership:
     quorum_lost_since_s: float | None = None
     master_seen_s: float | None = None  # time of the last heartbeat of a master
     _yields_until_s: float = 0.0
+    _made_way_epoch: int = 0  # the last mastership that `make_way` has ended
+    _stays_until_s: float = 0.0
     _round: int = 0
     _started_s: float = 0.0
     _votes: dict[int, LockReply] = field(default_factory=dict)
@@ -201,6 +203,8 @@ class Mastership:
             return self.resign(now, self.ttl_s / 3)
         self.phase = ElectionPhase.HOLDING
         self.epoch = self.epoch_known = reply.epoch
+        if self._made_way_epoch and self.epoch == self._made_way_epoch + 1:
+            self._stays_until_s = now + self.ttl_s
         return [*self.extend(now), self._step_down_timer()]
 
     # --- remaining master -------------------------------------------------------------------------
@@ -238,6 +242,17 @@ class Mastership:
             return []
         self._yields_until_s = now + self.ttl_s
         return self.resign(now, self.ttl_s)
+
+    def make_way(self, now: float) -> list[Effect]:
+        """Hand over, because the upgrade needs another master.
+
+        If nobody took over last time, stay for a lease first. Otherwise the cluster would have no
+        master to do the other work, and to tell operators.
+        """
+        if now < self._stays_until_s:
+            return []
+        self._made_way_epoch = self.epoch
+        return self.hand_over(now)
 
     def resign(self, now: float, wait_s: float) -> list[Effect]:
         """Stop being master or contending; release the lock without waiting for replies."""

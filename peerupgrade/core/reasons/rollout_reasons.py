@@ -156,6 +156,23 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     )
 
 
+@reason("Wait; if it lasts, check the other nodes.", Trait.IN_PROGRESS)
+def handover(master: str, since_ms: int, *, is_overdue: bool) -> Blocker:
+    """The master is next, and no other node has taken over yet."""
+    check = (
+        "check that another node runs, and can use the store and the lock servers:"
+        " run peerupgrade doctor there"
+    )
+    return Blocker(
+        handover.code,
+        master,
+        since_ms,
+        f"{master} is next, and waits until another node is master",
+        check if is_overdue else "wait",
+        is_overdue=is_overdue,
+    )
+
+
 @reason("Check its agent.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
 def turn_not_begun(turn: Turn, *, responds: bool) -> Blocker:
     """A node has not started its upgrade.

@@ -85,7 +85,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Claim.epoch_floor, Claimed.epoch, Commit.epoch,
         MasterHeartbeat.epoch, MasterHeartbeat.record_epoch,
         Announcement.epoch, Membership.epoch_seen,
-        Mastership.epoch, Mastership.epoch_known, Master.epoch,
+        Mastership.epoch, Mastership.epoch_known, Mastership._made_way_epoch, Master.epoch,
     ),
     Domain.MEMBERS: (
         Snapshot.members_revision, StoreState.members_revision, Commit.members_revision,
@@ -172,7 +172,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Mastership.node_id, Mastership.servers, Mastership.ttl_s, Mastership.rng,
         Mastership.timers, Mastership.deadline_s, Mastership.quorum_lost_since_s,
         Mastership.master_seen_s, Mastership._yields_until_s, Mastership._round,
-        Mastership._started_s, Mastership._votes, Mastership.members,
+        Mastership._started_s, Mastership._votes, Mastership.members, Mastership._stays_until_s,
         Master.timers, Master.quarantine_s, Master.unreachable, Master.failed, Master._read_at_s,
         Master.changes, Master.acknowledged, Announcement.at_s, Master._partition_servers,
         Master._calls, Master._not_before_s, Master._poll_not_before_s, Master._verification,

@@ -197,6 +197,7 @@ def _add_mastership(flat: _Flat, node: NodeCore, now_s: float) -> None:
     mastership, master, view = node.mastership, node.master, node.membership.view
     flat.add_fields(mastership)
     flat.plain += [mastership._yields_until_s > now_s, mastership.must_step_down(now_s)]
+    flat.plain.append(mastership._stays_until_s > now_s)
     if view is None or not view.verified:
         flat.plain.append(master._unverified_since_s + master.quarantine_s > now_s)
         flat.mark(Domain.ATTACHED, master._verification)
