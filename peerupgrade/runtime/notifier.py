@@ -86,8 +86,10 @@ class Notifier:
         await asyncio.sleep(_SETTLE_S)
 
     def _revision(self) -> int:
-        record = self.operations.core.membership.newest_record
-        return record.revision if record is not None else 0
+        """Return the newest revision; 0 until this master has read the store."""
+        core = self.operations.core
+        record = core.membership.newest_record
+        return 0 if record is None or core.master.snapshot is None else record.revision
 
     async def _changes(self, now_ms: int) -> list[Notification]:
         store, position = self.operations.ports.store, self._notified.get(POSITION)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings
-from peerupgrade.core.messages.requests import ReleaseHold, SetHold
+from peerupgrade.core.messages.requests import ReadSnapshot, ReleaseHold, SetHold
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.errors import UnavailableError
@@ -247,3 +247,21 @@ async def test_a_master_that_nobody_takes_over_from_is_told(cluster, receiver):
     assert receiver.events() == ["master", "blocked"]  # it is elected again and again
     assert receiver.texts()[1].startswith("a is next, and waits until another node is master")
     assert not any("no action" in one.remedy for one in (await operations.report()).blockers)
+
+
+async def test_a_new_master_tells_as_soon_as_it_has_read_the_store(cluster, receiver, monkeypatch):
+    node = await cluster.start("a", "1.0", receiver.listen("a", events=["held"]), lock_ttl_s=3)
+    await cluster.advance(seconds=20)
+    store = node.operations.ports.store
+    call = store.call
+
+    async def read_slowly(request):
+        if isinstance(request, ReadSnapshot):
+            await asyncio.sleep(0.5)
+        return await call(request)
+
+    await node.operations.resign()
+    await node.operations.submit(SetHold("ann", "closing"))
+    monkeypatch.setattr(store, "call", read_slowly)
+    await cluster.advance(seconds=6)
+    assert receiver.events() == ["held"]
