@@ -11,6 +11,7 @@ from redis.asyncio import Redis
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.acceptance.cluster import Cluster
 from tests.support.proxy import Proxy
+from tests.support.replication import until_replicated
 
 pytestmark = pytest.mark.asyncio
 
@@ -102,10 +103,7 @@ async def test_failover_to_a_replica_that_missed_the_raise(binary, tmp_path):
         await admin(replica, "CONFIG", "SET", "masterauth", PASSWORD)
         await admin(replica, "REPLICAOF", host, str(port))
         nodes = await cluster.form("1.0", "a", "b", "c")
-        async with asyncio.timeout(120):
-            while (await admin(replica, "INFO", "replication"))["master_link_status"] != "up":
-                await asyncio.sleep(0.05)
-        await asyncio.sleep(0.3)
+        await until_replicated(primary.url)
         await admin(replica, "REPLICAOF", "NO", "ONE")  # from here it misses everything
         await raised(cluster, nodes, "2.0")
         await primary.kill()

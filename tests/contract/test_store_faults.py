@@ -48,6 +48,7 @@ from peerupgrade.testing.memory import MemoryCluster
 from tests.contract.test_lock import answered
 from tests.guide.blocks import blocks
 from tests.support.operator_client import operator_client
+from tests.support.replication import until_replicated
 from tests.support.store_link import link_to
 from tests.support.values import replace
 
@@ -291,10 +292,8 @@ async def replicated(tmp_path, binary):
         replica = EmbeddedServer(
             tmp_path / "r", binary=binary, tcp=True, password=PASSWORD, extra_config=follow
         )
-        async with replica, operator_client(replica.url) as raw:
-            async with asyncio.timeout(120):
-                while (await raw.info("replication"))["master_link_status"] != "up":
-                    await asyncio.sleep(0.05)
+        async with replica:
+            await until_replicated(primary.url)
             yield primary, replica
 
 
