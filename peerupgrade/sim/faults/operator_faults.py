@@ -160,7 +160,10 @@ def repartition(fault: Injection) -> bool:
         world.application.varied = Random(fault.rng.getrandbits(64))
     if fault.rng.random() < _ARMED:
         arm_at(fault, fault.rng.choice(_REPARTITION_POINTS))
-    return world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
+    is_accepted = world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
+    if is_accepted:  # always, because these points need a replica that is missing, too
+        arm_at(fault, fault.rng.choice(_around(DecisionKind.REPARTITION_REPEATED)))
+    return is_accepted
 
 
 def _set_freezes(fault: Injection, freezes: tuple[Freeze, ...]) -> None:
