@@ -216,3 +216,10 @@ def test_blockers_show_the_progress_of_steps():
     assert runs in codes(at(settled(), state(phase=StepPhase.MIGRATION)))
     finished = state(10, 10, finished=True)
     assert not any(code == "before_step" for code, *_ in codes(at(raising(), finished)))
+
+
+@pytest.mark.parametrize("begun", [(), (state(5, 10),)], ids=["not begun", "begun"])
+def test_hooks_that_wait_for_another_master_say_what_to_check(begun):
+    view = at(replace(raising(), master="elsewhere"), *begun)
+    (found,) = (one for one in all_blockers(view, view.now_ms) if one.code == "before_step")
+    assert found.remedy.endswith("if they do not, run peerupgrade doctor there")

@@ -226,7 +226,10 @@ def migration(version: Version, since_ms: int, action: str, *, is_passing: bool)
 def _runners_text(able: Collection[str], version: Version) -> str:
     if not able:
         return f"start a program that registers the hooks of {version}"
-    return f"wait: they run where they are registered, on {join_names(able)}"
+    return (
+        f"wait: they run where they are registered, on {join_names(able)};"
+        " if they do not, run peerupgrade doctor there"
+    )
 
 
 def hooks_paused(hooks: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:
