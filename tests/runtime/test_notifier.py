@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings
+from peerupgrade.core.explain.notifications import POSITION, new_changes
 from peerupgrade.core.messages.requests import ReadSnapshot, ReleaseHold, SetHold
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
@@ -265,3 +266,20 @@ async def test_a_new_master_tells_as_soon_as_it_has_read_the_store(cluster, rece
     monkeypatch.setattr(store, "call", read_slowly)
     await cluster.advance(seconds=6)
     assert receiver.events() == ["held"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "by", "ago_ms", "is_told"),
+    [
+        ("master", "a", 6_000, False),
+        ("master", "b", 6_000, True),
+        ("master", "a", 300_000, True),
+        ("held", "a", 6_000, True),
+    ],
+    ids=["at once", "after another master", "after five minutes", "after another change"],
+)
+def test_a_repeated_election_is_left_out(kind, by, ago_ms, is_told):
+    entry = {"id": "2", "kind": "master", "by": "a", "at_ms": "300000"}
+    entry |= dict.fromkeys(("before", "after", "inputs"), "")
+    earlier = entry | {"id": "1", "kind": kind, "by": by, "at_ms": str(300_000 - ago_ms)}
+    assert bool(new_changes([entry, earlier], {POSITION: "1"}, ["master"], 300_000)) == is_told

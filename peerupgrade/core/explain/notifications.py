@@ -46,7 +46,7 @@ BOOKS = ("told", "told-url")  # where masters note what each receiver was told
 POSITION = "history"  # key of the newest entry that was told, or has failed
 _FAILED = "failed:"  # begins the keys of notifications that are repeated
 _RECENT_MS = 60_000  # the first master tells nothing older
-_ELECTED_AGAIN_MS = 300_000  # the same master is not told again within this time
+_ELECTED_AGAIN_MS = 300_000  # after the last election of the same master
 VARIANTS_MAX = 5  # of one kind of blocker; more are combined although their texts differ
 
 # What the store keeps: an id by `POSITION`, a time by code and subject, and failed notifications.

@@ -37,7 +37,7 @@ from peerupgrade.core.rollout.turns import drain_waits, is_stopped, turn_progres
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
 _SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
-_HANDOVER_MS = 60_000  # longer than several elections
+_HANDOVER_MS = 60_000  # many elections, with the default lease
 _SILENT_MS = 900_000  # longer than the default time limit of a step
 
 
@@ -95,7 +95,7 @@ def rollout_blockers(
 def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) -> Blocker:
     """Return the reason about a master that is next.
 
-    The store does not know when a pause or a closed window ended, so these count as waiting, too.
+    The store does not know when a pause, stage or closed window ended, so these count, too.
     """
     since_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, soaks_until_ms(snapshot))
     return reasons.handover(master, since_ms, is_overdue=now_ms >= since_ms + _HANDOVER_MS)
