@@ -51,6 +51,12 @@ def server(tmp_path, binary):
     return EmbeddedServer(tmp_path, binary=binary)
 
 
+@pytest.fixture
+def patient(monkeypatch):
+    """For tests that need the answer to a single call, also on a busy machine."""
+    monkeypatch.setattr("peerupgrade.adapters.redis.lock.lock_timeout_s", lambda _: 10.0)
+
+
 @pytest.mark.asyncio
 async def test_a_server_that_evicts_keys_is_logged(tmp_path, binary, name, caplog):
     extra = ["maxmemory 64mb", "maxmemory-policy volatile-lru"]
@@ -91,6 +97,7 @@ async def test_does_not_vote_until_forgotten_locks_have_expired(tmp_path, binary
 
 
 @pytest.mark.asyncio
+@pytest.mark.usefixtures("patient")
 async def test_epochs_survive_a_restart(server, name):
     async with server, lock_of(server, name) as lock:
         await answered(lock, AcquireLock("m1", 1000))
@@ -122,6 +129,7 @@ async def test_a_hung_server_costs_the_timeout_and_no_more(server, name):
 
 
 @pytest.mark.asyncio
+@pytest.mark.usefixtures("patient")
 async def test_a_dead_server_is_found_again(server, name, caplog):
     async with server, lock_of(server, name) as lock:
         await answered(lock, AcquireLock("m1", 60_000))
@@ -138,6 +146,7 @@ async def test_a_dead_server_is_found_again(server, name, caplog):
 
 
 @pytest.mark.asyncio
+@pytest.mark.usefixtures("patient")
 async def test_a_wrong_password_is_reported(server, name, caplog):
     async with server:
         url = parse_store_url(server.url.replace("unix://:", "unix://:x"))
