@@ -293,27 +293,22 @@ def test_the_page_is_small_and_may_load_nothing_else(url):
 
 
 def test_a_page_that_stays_open_does_not_grow(open_page, node, url):
-    page = open_page(f"{url}/ui")
-    page.wait_for_selector("table")
-    browser = page.context.new_cdp_session(page)
-    browser.send("Performance.enable")
-
-    def used():
+    def used_after(changes):
+        page = open_page(f"{url}/ui")
+        for number in range(changes):
+            node.knows(members={**MEMBERS, "n2": replace(MEMBERS["n2"], failure=f"try {number}")})
+            page.get_by_text(f"try {number}").first.wait_for()
+        browser = page.context.new_cdp_session(page)
+        browser.send("Performance.enable")
+        # A page that draws between the collection and the count has new garbage.
+        browser.send("Emulation.setScriptExecutionDisabled", {"value": True})
         browser.send("HeapProfiler.collectGarbage")
         metrics = browser.send("Performance.getMetrics")["metrics"]
         found = {one["name"]: one["value"] for one in metrics}
         return [found[name] for name in ("Nodes", "JSEventListeners", "JSHeapUsedSize")]
 
-    def change(times):
-        for number in range(times):
-            node.knows(members={**MEMBERS, "n2": replace(MEMBERS["n2"], failure=f"try {number}")})
-            page.wait_for_selector(f"text=try {number}")
-
-    change(20)
-    before = used()
-    change(200)
-    for now, then in zip(used(), before, strict=True):
-        assert now < then * 1.2
+    for early, late in zip(used_after(20), used_after(220), strict=True):
+        assert late < early * 1.2
 
 
 def test_a_rollout_is_drawn(open_page, node, url):
