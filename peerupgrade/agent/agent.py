@@ -264,9 +264,8 @@ class Agent:
                 log.warning("%s", problem)
             stack.push_async_callback(self._stop_node)
             await self._node.start()
-            loop = asyncio.get_running_loop()
-            loop.add_signal_handler(signal.SIGHUP, self._hang_up)
-            loop.add_signal_handler(signal.SIGUSR2, self._in_background, self._replace)
+            signals.catch_signal(signal.SIGHUP, self._hang_up)
+            signals.catch_signal(signal.SIGUSR2, partial(self._in_background, self._replace))
             url = await self._node.serve()
             if self._handover.store_fd >= 0:
                 os.close(self._handover.store_fd)  # the node uses the store now
@@ -401,11 +400,10 @@ class Agent:
     # --- signals ----------------------------------------------------------------------------------
 
     def _catch_signals(self) -> None:
-        loop = asyncio.get_running_loop()
         for number in signals.STOPS:
-            loop.add_signal_handler(number, self._stop, number)
+            signals.catch_signal(number, partial(self._stop, number))
         for number in signals.REQUESTS:  # they cannot be handled yet
-            loop.add_signal_handler(number, self._early_signals.add, number)
+            signals.catch_signal(number, partial(self._early_signals.add, number))
         signals.release_signals()
 
     def _stop(self, number: signal.Signals) -> None:
@@ -476,7 +474,7 @@ class Agent:
             self._signalled.set()
 
     async def _hand_over(self, url: str) -> NoReturn:
-        signals.hold_signals(asyncio.get_running_loop(), stops=self._next_releases_stops)
+        signals_fd = await signals.hold_signals(stops=self._next_releases_stops)
         host, _ = split_address(self.settings.listen) if url else ("", 0)
         listen = f"{host}:{urlsplit(url).port}" if url else ""
         log.info("%s: the installed release of peerupgrade continues", self.settings.name)
@@ -484,7 +482,7 @@ class Agent:
         until_s = await self._node.disconnect()
         program = None if self._program is None else self._program.hand_over(until_s)
         self._service_manager.expect_restart()
-        handover = Handover(listen, store_fd, program, held=self._held)
+        handover = Handover(listen, store_fd, program, held=self._held, signals_fd=signals_fd)
         exec_next_agent(handover, self._service_manager.variables)
 
     @property

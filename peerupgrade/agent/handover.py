@@ -31,7 +31,7 @@ from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.agent.command_line import UNKNOWN_STATUS, exit_words
 from peerupgrade.agent.descendants import VARIABLE, Descendants
 from peerupgrade.agent.program_output import ProgramOutput
-from peerupgrade.agent.signals import REQUESTS, STOPS
+from peerupgrade.agent.signals import REQUESTS, STOPS, catch_signal, collect_signals, hold_signals
 from peerupgrade.agent.working_directory import working_directory
 from peerupgrade.errors import ConfigError, PeerUpgradeError
 
@@ -77,6 +77,7 @@ class Handover:
         store_fd: keeps an embedded store running until the next agent uses it; -1: there is none.
         node: cluster, name and state directory, which only a restart can change; empty: unknown.
         held: the addresses in the settings that the agent listens on.
+        signals_fd: pipe with the signals that came during `exec`; -1: there is none.
     """
 
     listen: str = ""
@@ -84,12 +85,17 @@ class Handover:
     program: RunningProgram | None = None
     node: tuple[str, ...] = ()
     held: tuple[str, ...] = ()
+    signals_fd: int = -1
 
 
 def received_handover() -> Handover:
-    """Return what the previous agent of this process has passed on."""
+    """Return what the previous agent of this process has passed on, and take over its signals."""
     text = os.environ.pop(_VARIABLE, "")
-    return msgspec.json.decode(text, type=Handover) if text else Handover()
+    handover = msgspec.json.decode(text, type=Handover) if text else Handover()
+    if handover.signals_fd >= 0:
+        collect_signals(handover.signals_fd)
+        os.close(handover.signals_fd)
+    return replace(handover, signals_fd=-1)
 
 
 async def check_next_agent(handover: Handover) -> bool:
@@ -130,12 +136,13 @@ def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoRetur
     """Replace this process by the installed release; `variables`: added to its environment."""
     program = handover.program
     kept = () if program is None else (program.output_fd, *program.sockets.values())
-    for fd in (*kept, handover.store_fd):
+    for fd in (*kept, handover.store_fd, handover.signals_fd):
         if fd >= 0:
             os.set_inheritable(fd, True)
     os.chdir(working_directory())  # a link may have moved
     command = _command()
     environment = {**os.environ, **variables, _VARIABLE: msgspec.json.encode(handover).decode()}
+    collect_signals(handover.signals_fd)  # an earlier release does not read the pipe
     os.execve(command[0], command, environment)  # noqa: S606 - no shell is needed
 
 
@@ -154,22 +161,26 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
     signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS)
     output = ProgramOutput.adopted(program.output_fd)
     log.error("the agent cannot start, and tries again; its program goes on: %s", error)
-    if asyncio.run(_may_go_on(program)):
-        hold = replace(program, output_fd=output.hand_over())
-        exec_next_agent(replace(handover, program=hold), variables)
+
+    async def after_pause() -> None:
+        if await _may_go_on(program):
+            signals_fd = await hold_signals(stops=True)
+            hold = replace(program, output_fd=output.hand_over())
+            exec_next_agent(replace(handover, program=hold, signals_fd=signals_fd), variables)
+
+    asyncio.run(after_pause())
 
 
 async def _may_go_on(program: RunningProgram) -> bool:
     """Wait before the next attempt; end the program if it has to stop."""
     loop = asyncio.get_running_loop()
     stopped = loop.create_future()
-    for number in STOPS:
-        loop.add_signal_handler(number, stopped.cancel)
+    for number in STOPS + REQUESTS:  # requests are held back, but not by threads of the failed start
+        catch_signal(number, stopped.cancel)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPS)
     lease_s = program.until_s - BoottimeClock().now_s() if program.until_s else inf
     await asyncio.wait((stopped,), timeout=min(_PAUSE_S, max(0.0, lease_s)))
     if not stopped.done() and lease_s > _PAUSE_S:
-        signal.pthread_sigmask(signal.SIG_BLOCK, STOPS)
         return True
     with suppress(psutil.Error, KeyError):
         name = psutil.Process(program.pid).environ()[VARIABLE]

@@ -1,0 +1,92 @@
+"""No signal is lost while an agent replaces itself."""
+
+import subprocess
+import sys
+
+import pytest
+
+# The first run replaces itself, and the second one prints the signals that wait for it. Like an
+# agent, it has a second thread, which receives what the main thread holds back.
+AGENT = """
+import asyncio, os, signal, sys, threading
+import uvloop
+from peerupgrade.agent import handover, signals
+from peerupgrade.errors import ConfigError
+
+loop, name, moment, release = sys.argv[1:]
+if "_PEERUPGRADE_HANDOVER" in os.environ:
+    if release == "this":
+        handover.received_handover()
+    print(*sorted(one.name for one in signal.sigpending()))
+    sys.exit()
+
+def send(now):
+    if now == moment:
+        caught, number = threading.Event(), signal.Signals[name]
+        threading.Thread(target=receive, args=[number, caught]).start()
+        caught.wait()
+
+def receive(number, caught):
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [number])
+    signal.raise_signal(number)
+    caught.set()
+
+def execve(*arguments, real=os.execve):
+    send("during")
+    real(*arguments)
+
+async def replace():
+    for number in signals.STOPS + signals.REQUESTS:
+        signals.catch_signal(number, lambda: print("too late", flush=True))
+    send("queued")
+    await asyncio.sleep(0)  # asyncio reads the signal, and will call its handler next
+    send("before")
+    held = await signals.hold_signals(stops=True)
+    send("after")
+    handover.exec_next_agent(handover.Handover(signals_fd=held), {})
+
+async def wait(*arguments, real=asyncio.wait, **options):
+    send("pause")
+    return await real(*arguments, **options)
+
+os.execve, asyncio.wait = execve, wait
+if loop == "again":
+    handover._PAUSE_S = 0.01
+    program = handover.RunningProgram(0, ("1.0", ""), os.pipe()[0], 0.0)
+    handover.start_again(handover.Handover(program=program), ConfigError("no store"), {})
+else:
+    {"asyncio": asyncio, "uvloop": uvloop}[loop].run(replace())
+"""
+
+
+def waiting(*arguments):
+    command = [sys.executable, "-c", AGENT, *arguments]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout.split()
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+@pytest.mark.parametrize(
+    ("name", "moment"),
+    [("SIGTERM", "before"), ("SIGINT", "after"), ("SIGTERM", "during"), ("SIGHUP", "during")],
+)
+def test_the_next_agent_gets_the_signal(loop, name, moment):
+    assert waiting(loop, name, moment, "this") == [name]
+
+
+def test_no_signal_is_made_up():
+    assert waiting("uvloop", "SIGTERM", "never", "this") == []
+
+
+def test_an_earlier_release_gets_what_came_before_exec():
+    assert waiting("uvloop", "SIGTERM", "after", "earlier") == ["SIGTERM"]
+
+
+def test_a_signal_whose_handler_was_next_is_passed_on():
+    assert waiting("asyncio", "SIGTERM", "queued", "this") == ["SIGTERM"]
+
+
+@pytest.mark.parametrize(("name", "moment"), [("SIGTERM", "during"), ("SIGHUP", "pause")])
+def test_an_agent_that_starts_again_gets_the_signal(name, moment):
+    assert waiting("again", name, moment, "this") == [name]
