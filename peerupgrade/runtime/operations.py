@@ -130,12 +130,15 @@ class Operations:
 
     async def report(self) -> ClusterReport:
         """Read the cluster from the store; if it does not answer in time, use the last snapshot."""
+        # A record that arrives during the read can react to changes that the snapshot lacks.
+        record = self.core.membership.newest_record
         snapshot, failure = await self._read_store()
         live = snapshot is not None
         if snapshot is not None:
             self._last_snapshot, self._last_snapshot_at_ms = snapshot, unix_ms()
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
-        return self._report(self._last_snapshot, failure, live, as_of_ms, self._store_now_ms())
+        shown = _with_record(self._last_snapshot, record)
+        return self._report(shown, failure, live, as_of_ms, self._store_now_ms())
 
     def cached_report(self) -> ClusterReport:
         """Report without asking the store.
@@ -148,9 +151,8 @@ class Operations:
         if master.snapshot is not None:
             now_ms = master.store_now_ms(self.ports.clock.now_s())
         live = failure is None
-        return self._report(
-            master.snapshot, failure or self.driver.store_refusal, live, now_ms, now_ms
-        )
+        shown = _with_record(master.snapshot, self.core.membership.newest_record)
+        return self._report(shown, failure or self.driver.store_refusal, live, now_ms, now_ms)
 
     async def follow(self) -> AsyncGenerator[ClusterReport]:
         """Yield a report once a second; the store is not asked while nothing changes."""
@@ -170,7 +172,8 @@ class Operations:
                 live = failure is None or failure.refused
                 now_ms = self._store_now_ms()
                 as_of_ms = now_ms if live else as_of_ms
-                yield self._report(copy.snapshot, failure, live, as_of_ms, now_ms)
+                shown = _with_record(copy.snapshot, self.core.membership.newest_record)
+                yield self._report(shown, failure, live, as_of_ms, now_ms)
                 await asyncio.sleep(_REPORT_INTERVAL_S)
         finally:
             listening.cancel()
@@ -191,10 +194,6 @@ class Operations:
         blockers = self._local_blockers(failure, live, now_ms)
         gossip = self.gossip()
         if snapshot is not None:
-            # A newer record than in the snapshot; so all parts of an answer show the same one.
-            record = self.core.membership.newest_record
-            if record is not None and is_same_and_newer(record, snapshot.record):
-                snapshot = snapshot.updated(record=record)
             unreachable = gossip.unreachable if gossip is not None else ()
             found = find_blockers(snapshot, now_ms, unreachable)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
@@ -463,6 +462,13 @@ class Operations:
             some = sort_naturally(able)[:_HINTED_MAX]
             hint = f"ask a node that has them: --node {' or --node '.join(some)}"
         return RefusedError(f"node {self._name!r} {reason}", rule=Rule.NO_CODECS, hint=hint)
+
+
+def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:
+    """Put the node's record into a snapshot if it is newer, so that all of an answer shows it."""
+    if snapshot is None or record is None or not is_same_and_newer(record, snapshot.record):
+        return snapshot
+    return snapshot.updated(record=record)
 
 
 def _store_note(failure: replies.Failed | None, live: bool) -> str:

@@ -14,6 +14,7 @@ from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.requests import ReadSnapshot, SetHold
 from peerupgrade.runtime.store_copy import StoreCopy
 from tests.core.builders import member, record, snapshot
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -46,23 +47,23 @@ async def test_a_watched_store_is_read_once_and_still_every_change_is_seen(tmp_p
             watching.ports.store.call = counted
             async with aclosing(watching.follow()) as reports:
 
-                async def until(reached):
+                async def shows(reached):
                     async with asyncio.timeout(120):
                         async for report in reports:
                             if report.snapshot and reached(report.snapshot):
                                 return
 
-                await until(lambda found: found.record.is_settled)
+                await shows(lambda found: found.record.is_settled)
                 begun = len(reads)
                 nodes[0].installed_changed("2.0")
-                await until(lambda found: str(found.members["a"].installed) == "2.0")
+                await shows(lambda found: str(found.members["a"].installed) == "2.0")
                 for reason in ("closing", "lunch", "audit"):
                     await watching.submit(SetHold("ann", reason))
-                    await until(lambda found, why=reason: why in str(found.record.hold))
+                    await shows(lambda found, why=reason: why in str(found.record.hold))
                 # What happened before the subscription may cost a second read, later changes none.
                 assert len(reads) <= begun + 1
                 await nodes[0].stop()  # the next master reads the store, too
-                await until(lambda found: "a" not in found.members)
+                await shows(lambda found: "a" not in found.members)
 
 
 async def test_a_node_that_is_drained_shows_the_newest_state(tmp_path):
@@ -85,6 +86,25 @@ async def test_a_node_that_is_drained_shows_the_newest_state(tmp_path):
             async for report in reports:
                 if "lunch" in str(report.snapshot.record.hold):
                     break
+
+
+async def test_a_report_has_no_record_that_is_newer_than_its_members(tmp_path):
+    """Or it shows that a rollout is paused, but not the failed step that has caused it."""
+    async with EmbeddedServer(tmp_path / "server") as server:
+        settings = peerupgrade.Settings(
+            name="a", installed="1.0", store=server.url, state_dir=str(tmp_path), quarantine_s=0.1
+        )
+        async with peerupgrade.Node(settings) as node:
+            operations = node.operations
+
+            async def changes_after_the_read():
+                await operations.submit(SetHold("ann", "lunch"))
+                await until(lambda: operations.core.membership.newest_record.hold)
+
+            operations.ports.store.refusal = changes_after_the_read
+            report = await operations.report()
+    assert report.live
+    assert report.snapshot.record.hold is None
 
 
 async def test_whoever_begins_to_watch_during_an_outage_sees_the_last_known_state(tmp_path):
