@@ -9,6 +9,7 @@ from peerupgrade.api.discovery import find
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
 from tests.acceptance.strikes import STEPS, STRIKES, struck
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -255,6 +256,16 @@ async def test_a_rollout_that_only_prepares_takes_no_node_down(agents):
     assert [steps(agents, name) for name in "ab"] == [[], []]
 
 
+async def test_a_preparation_that_is_no_longer_needed_says_why_it_stopped(agents):
+    begun, log = agents.directory / "begun", agents.directory / "a.log"
+    await form(agents, "a", a={"prepare_command": f"sh -c 'touch {begun}; sleep 300'"})
+    await agents.ask("a", "upgrade", "start", "2.0", "--prepare-only")
+    await until(begun.exists)
+    await agents.ask("a", "upgrade", "abort")
+    await until(lambda: "step prepare failed" in log.read_text())
+    assert "stopped, because the rollout no longer asks for it" in log.read_text()
+
+
 async def test_an_operator_retries_or_skips_a_failed_step(agents):
     broken = {"verify_command": "sh -c 'echo no answer on port 8000; exit 7'"}
     await form(agents, "a", "b", "c", b=broken)
@@ -359,6 +370,7 @@ async def test_an_abort_interrupts_a_hanging_step(agents):
     await stands_at(agents, "b", "c", "verify")
     code, answer, said = await agents.ask("b", "upgrade", "abort", "--now", "--wait")
     assert (code, answer["last_rollout"]["outcome"]) == (ExitCode.NOT_SETTLED, "aborted"), said
+    assert "verify failed: stopped by an operator" in (agents.directory / "c.log").read_text()
     installed = {name: one["installed"] for name, one in (await agents.members("b")).items()}
     assert "2.0" in installed.values()
     code, _, said = await agents.ask("b", "upgrade", "abort")

@@ -430,9 +430,9 @@ def test_each_interrupt_ends_only_the_step_that_is_running():
     )
     (install,) = made.reconcile(0.0)
     assert hurried(made, 0) == []
-    assert hurried(made, 1) == [StopTurnStep()]
+    assert hurried(made, 1) == [StopTurnStep("stopped by an operator")]
     assert hurried(made, 1) == []
-    assert hurried(made, 2) == [StopTurnStep()]
+    assert hurried(made, 2) == [StopTurnStep("stopped by an operator")]
     made.membership.config = replace(made.membership.config, installed=V("2.0"))
     effects = made.step_ended(1.0, install.order, StepOutcome.FAILED, "")
     for step in (TurnStep.INSTALL, TurnStep.RESTART):  # what was installed also runs
@@ -443,7 +443,7 @@ def test_each_interrupt_ends_only_the_step_that_is_running():
     (restart,) = effects
     assert isinstance(restart, RunTurnStep)
     assert hurried(made, 2) == []
-    assert hurried(made, 3) == [StopTurnStep()]
+    assert hurried(made, 3) == [StopTurnStep("stopped by an operator")]
 
 
 def test_a_program_goes_on_during_the_upgrade_while_it_behaves_as_the_cluster_does():

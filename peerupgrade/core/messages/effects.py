@@ -179,7 +179,9 @@ class RunTurnStep(Struct, frozen=True):
 
 
 class StopTurnStep(Struct, frozen=True):
-    """Interrupt the running step; `TurnStepEnded` reports it as failed."""
+    """Interrupt the running step; `TurnStepEnded` reports it as failed, with the note."""
+
+    note: str = "stopped, because the rollout no longer asks for it"
 
 
 class RunProbes(Struct, frozen=True):

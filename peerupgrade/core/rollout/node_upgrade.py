@@ -290,7 +290,7 @@ class NodeUpgrade:
         if turn.abandoned and not progress.is_abandoned(turn):
             return []  # it was to end the upgrade, not the rollback that has followed
         self._interrupts_seen = turn.interrupts
-        return [StopTurnStep()]
+        return [StopTurnStep("stopped by an operator")]
 
     def _return(self, now: float, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         membership = self.membership

@@ -146,6 +146,7 @@ class ApplicationRunner:
         self._hooks: asyncio.Task[None] | None = None
         self._hooks_failed: HooksFailed | None = None
         self._turn_step: asyncio.Task[tuple[StepOutcome, str]] | None = None
+        self._stop_note = ""
 
     def perform(self, effect: ApplicationEffect) -> None:
         """Start what an effect asks for."""
@@ -165,8 +166,9 @@ class ApplicationRunner:
                     self._hooks.cancel()
             case RunTurnStep(order):
                 self._spawn(self._run_turn_step(order))
-            case StopTurnStep():
+            case StopTurnStep(note):
                 if self._turn_step is not None:
+                    self._stop_note = note
                     self._turn_step.cancel()
             case RunProbes() | MeasureChecks():
                 self._spawn(self._monitor(effect))
@@ -221,13 +223,14 @@ class ApplicationRunner:
     async def _run_turn_step(self, order: TurnStepOrder) -> None:
         task = asyncio.current_task()
         assert task is not None
+        self._stop_note = "the step has cancelled itself"
         self._turn_step = asyncio.get_running_loop().create_task(self._turn_step_outcome(order))
         try:
             outcome, note = await self._turn_step
         except asyncio.CancelledError:
             if task.cancelling():  # the node stops
                 raise
-            outcome, note = StepOutcome.FAILED, "stopped by an operator"
+            outcome, note = StepOutcome.FAILED, self._stop_note
         except Exception as error:  # noqa: BLE001 - callbacks may raise anything
             _log_failure(str(order.progress.step), error)
             outcome, note = StepOutcome.FAILED, _one_line(error)
