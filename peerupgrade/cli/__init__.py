@@ -13,6 +13,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, get_args
 
+from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.secrecy import masked
 
@@ -49,6 +50,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     Returns:
         The exit code.
     """
+    buffer_stdout()
     words = list(sys.argv[1:] if argv is None else argv)
     if words[:1] == ["node"]:
         from peerupgrade.agent.signals import hold_requests

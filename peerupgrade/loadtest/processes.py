@@ -17,6 +17,7 @@ from typing import Any
 
 import uvloop
 
+from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 
 _LINE_BYTES_MAX = 2**24
@@ -99,6 +100,7 @@ def shared(names: Sequence[str], processes: int) -> list[list[str]]:
 
 def run_worker(make: type) -> None:
     """Run a worker: make an object, and call its methods as requested."""
+    buffer_stdout()
     uvloop.run(_serve_requests(make))
 
 

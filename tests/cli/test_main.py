@@ -3,7 +3,9 @@
 import json
 import os
 import re
+import select
 import shlex
+import signal
 import socket
 import subprocess
 import sys
@@ -279,3 +281,18 @@ def test_a_month_may_be_meant_as_minutes(capsys):
     token = Token(keyword="--soak", value="5M")
     assert to_duration(None, [token]).days == 150
     assert "--soak 5M: M is a month of 30 days, m is a minute" in capsys.readouterr().err
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has pipes of a given size")
+def test_output_is_whole_after_ctrl_z_and_fg():
+    """Most container images set PYTHONUNBUFFERED."""
+    command = (sys.executable, "-m", "peerupgrade", "guide", "http")
+    environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, pipesize=4096) as run:
+        select.select([run.stdout], [], [], 120)  # the rest does not fit into the pipe
+        run.send_signal(signal.SIGSTOP)
+        os.waitpid(run.pid, os.WUNTRACED)
+        run.send_signal(signal.SIGCONT)
+        printed = run.stdout.read()
+    assert len(printed) > 8192
+    assert printed == subprocess.check_output(command)
