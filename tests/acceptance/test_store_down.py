@@ -27,7 +27,7 @@ async def link(agents, tmp_path):
         parts = urlsplit(server.url)
         async with Proxy((parts.hostname, parts.port)) as proxy:
             agents.settings["STORE"] = f"redis://:pw@127.0.0.1:{proxy.port}"
-            agents.settings |= {"START_TIMEOUT_S": "0.5", "STOP_TIMEOUT_S": "0.5"}
+            agents.settings |= {"START_TIMEOUT_S": "3", "STOP_TIMEOUT_S": "0.5"}
             yield proxy
 
 

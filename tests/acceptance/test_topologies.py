@@ -9,6 +9,7 @@ from tests.acceptance.cluster import Cluster
 from tests.adapters.topologies import (
     PASSWORD,
     cluster_url,
+    kill_primary,
     pair,
     port_of,
     sentinel,
@@ -102,7 +103,7 @@ async def test_through_a_failover_by_three_sentinels(binary, tmp_path):
         await change_notes(notes)
         await upgrade(cluster, nodes, "2.0")
         await kept_notes(notes)
-        await first.kill()
+        await kill_primary(first, watchers, "")
         node.installed_changed("3.0")
         await upgrade(cluster, nodes, "3.0")
         await kept_notes(notes)

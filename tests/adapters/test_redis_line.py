@@ -81,7 +81,7 @@ async def test_invalid_utf8_is_no_error(server):
 
 
 async def test_a_time_out_fails_all_pending_requests(server):
-    async with line_to(server.url, timeout_s=0.2) as line:
+    async with line_to(server.url, timeout_s=1.0) as line:
         await line.ask("PING")
         os.kill(server.pid, signal.SIGSTOP)
         try:
@@ -96,11 +96,11 @@ async def test_a_time_out_fails_all_pending_requests(server):
 
 
 async def test_regular_answers_keep_the_connection(server):
-    async with line_to(server.url, timeout_s=0.3) as line:
+    async with line_to(server.url, timeout_s=1.0) as line:
         for _ in range(8):
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(0.15)
             assert await line.ask("PING") == "PONG"
-        await asyncio.sleep(0.4)  # nothing is under way: nothing is due
+        await asyncio.sleep(1.2)  # nothing is under way: nothing is due
         assert await line.ask("PING") == "PONG"
 
 

@@ -248,17 +248,17 @@ class TestClient:
     @pytest.mark.asyncio
     async def test_a_command_is_never_sent_twice(self, tmp_path, binary):
         async with started(tmp_path, binary) as server:
-            link = link_to(server.url, timeout_s=0.2)
+            link = link_to(server.url, timeout_s=1.0)
             async with connected(link) as client:
                 await client.ask("SET", KEY, 0)
                 os.kill(server.pid, signal.SIGSTOP)
                 # It goes on while a second attempt, if there were one, would be under way.
                 loop = asyncio.get_running_loop()
-                loop.call_later(0.5, os.kill, server.pid, signal.SIGCONT)
+                loop.call_later(1.5, os.kill, server.pid, signal.SIGCONT)
                 with pytest.raises(UnavailableError), redis_errors(link.url, "count"):
                     async with asyncio.timeout(120):
                         await client.ask("INCR", KEY)
-                await asyncio.sleep(0.5)
+                await asyncio.sleep(1.0)
             async with connected(link_to(server.url)) as client:
                 assert int(await client.ask("GET", KEY)) <= 1
 

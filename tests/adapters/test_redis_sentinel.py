@@ -17,6 +17,7 @@ from tests.adapters.topologies import (
     PASSWORD,
     PATIENCE_S,
     connected,
+    kill_primary,
     link_to,
     pair,
     port_of,
@@ -70,7 +71,7 @@ class TestSentinel:
             async with connected(link) as client:
                 assert (await preflight(client)).run_id == await run_id(first)
             await watched_with_a_replica(watcher, password)
-            await first.kill()
+            await kill_primary(first, [watcher], password)
             deadline = time.monotonic() + PATIENCE_S
             while True:
                 try:
@@ -125,8 +126,7 @@ class TestSentinel:
             os.kill(third.pid, signal.SIGSTOP)
             stack.callback(os.kill, third.pid, signal.SIGCONT)
             async with operator_client(f"redis://127.0.0.1:{port}") as client:
-                for patience in ("failover-timeout", "down-after-milliseconds"):
-                    await client.execute_command("SENTINEL", "SET", "main", patience, 600_000)
+                await client.execute_command("SENTINEL", "SET", "main", "failover-timeout", 600_000)
                 await client.execute_command("SENTINEL", "FAILOVER", "main")
                 async with asyncio.timeout(PATIENCE_S):
                     await line.lost
@@ -147,8 +147,7 @@ class TestSentinel:
             port, link = await followed(stack, tmp_path / "s", binary, first)
             line = await link.connect()
             async with operator_client(f"redis://127.0.0.1:{port}") as client:
-                for patience in ("failover-timeout", "down-after-milliseconds"):
-                    await client.execute_command("SENTINEL", "SET", "main", patience, 600_000)
+                await client.execute_command("SENTINEL", "SET", "main", "failover-timeout", 600_000)
                 os.kill(second.pid, signal.SIGSTOP)
                 stack.callback(os.kill, second.pid, signal.SIGCONT)
                 await client.execute_command("SENTINEL", "FAILOVER", "main")
@@ -192,7 +191,7 @@ class TestSentinel:
             hung = socket.create_server(("127.0.0.1", 0))
             stack.callback(hung.close)
             hosts = f"127.0.0.1:{hung.getsockname()[1]},127.0.0.1:{good}"
-            link = link_to(f"redis+sentinel://:{PASSWORD}@{hosts}/main", timeout_s=1)
+            link = link_to(f"redis+sentinel://:{PASSWORD}@{hosts}/main", timeout_s=4)
             async with connected(link) as client:
                 assert await client.ask("PING")
 

@@ -48,7 +48,7 @@ def port_of(server):
 
 @contextlib.asynccontextmanager
 async def sentinel(directory, binary, primary_port, password=""):
-    """Start a Sentinel for one primary; `password`: its own."""
+    """Start a Sentinel that starts no failover before `kill_primary`; `password`: its own."""
     directory.mkdir()
     port = free_port()
     lines = [
@@ -57,7 +57,7 @@ async def sentinel(directory, binary, primary_port, password=""):
         f"dir {directory}",
         f"sentinel monitor main 127.0.0.1 {primary_port} 1",
         f"sentinel auth-pass main {PASSWORD}",
-        "sentinel down-after-milliseconds main 300",
+        "sentinel down-after-milliseconds main 600000",
         "sentinel failover-timeout main 2000",
         *([f"requirepass {password}"] if password else []),
     ]
@@ -99,10 +99,22 @@ async def run_id(server):
         return (await preflight(client)).run_id
 
 
+def _sentinel_client(port, password):
+    secret = f":{password}@" if password else ""
+    return operator_client(f"redis://{secret}127.0.0.1:{port}")
+
+
+async def kill_primary(primary, sentinel_ports, password):
+    """Kill a primary, and let its Sentinels notice that soon."""
+    for port in sentinel_ports:
+        async with _sentinel_client(port, password) as client:
+            await client.execute_command("SENTINEL", "SET", "main", "down-after-milliseconds", 300)
+    await primary.kill()
+
+
 async def watched_with_a_replica(port, password, replicas=1):
     """Wait until the Sentinel can fail over."""
-    secret = f":{password}@" if password else ""
-    async with operator_client(f"redis://{secret}127.0.0.1:{port}") as client:
+    async with _sentinel_client(port, password) as client:
         deadline = time.monotonic() + PATIENCE_S
         while True:
             found = await client.sentinel_slaves("main")

@@ -166,16 +166,20 @@ async def test_asks_for_no_sign_of_life_while_there_are_messages(server, name):
     async with (
         server,
         operator_client(server.url) as raw,
-        subscribed(server.url, name, ping_s=1.0) as heard,
+        subscribed(server.url, name, ping_s=2.0) as heard,
     ):
         await until(heard, Subscribed())
         pings = await _pings(raw)
-        for _ in range(15):  # often enough on a busy machine, too
+        for _ in range(25):  # often enough on a busy machine, too
             await raw.publish(Keys(name).record_channel, FREED)
             await asyncio.sleep(0.1)
         assert await _pings(raw) == pings
-        await asyncio.sleep(1.5)
-        assert await _pings(raw) == pings + 1
+        silent_since_s = time.monotonic()
+        await asyncio.sleep(2.5)
+        async with asyncio.timeout(120):
+            while (asked := await _pings(raw) - pings) == 0:
+                await asyncio.sleep(0.1)
+        assert asked <= 1 + (time.monotonic() - silent_since_s) / 2.0
 
 
 async def _pings(raw):

@@ -69,6 +69,14 @@ async def store_of(url, name, **options):
         await store.aclose()
 
 
+async def answer(store, request):
+    """Repeat a request until the store answers it in time."""
+    async with asyncio.timeout(120):
+        while isinstance(reply := await store.call(request), Failed):
+            await asyncio.sleep(0.01)
+    return reply
+
+
 async def become_master(url, name, store):
     """Form a cluster with one member; the answer is the commit of its next raise."""
     await store.call(FIRST)
@@ -122,9 +130,9 @@ async def test_a_killed_server_is_not_trusted_when_it_is_back(tmp_path, binary, 
 async def test_a_hung_server_costs_the_timeout_and_nothing_is_done_twice(tmp_path, binary, name):
     server = EmbeddedServer(tmp_path, binary=binary)
     async with server, store_of(server.url, name, timeout_s=0.3, wait_ms=100) as store:
-        await store.call(FIRST)
-        assert isinstance(await store.call(SetHold("ann", "0")), Done)
-        before = (await store.call(ReadRecord())).record.revision
+        await answer(store, FIRST)
+        assert isinstance(await answer(store, SetHold("ann", "0")), Done)
+        before = (await answer(store, ReadRecord())).record.revision
         os.kill(server.pid, signal.SIGSTOP)
         begin_s = time.monotonic()
         replies = await asyncio.gather(
@@ -135,10 +143,7 @@ async def test_a_hung_server_costs_the_timeout_and_nothing_is_done_twice(tmp_pat
         assert all(isinstance(reply, Failed) for reply in replies)
         assert "did not answer in time" in replies[0].reason
         assert took_s < 5  # a client that tries again by itself takes longer
-        async with asyncio.timeout(120):
-            while not isinstance(reply := await store.call(ReadRecord()), View):
-                await asyncio.sleep(0.01)
-        assert reply.record.revision <= before + 3
+        assert (await answer(store, ReadRecord())).record.revision <= before + 3
 
 
 @pytest.mark.asyncio

@@ -323,11 +323,12 @@ async def test_a_scan_returns_each_record_once_while_others_are_deleted(cluster)
     async for one in notes.scan(count=10):
         found.append(one.key)
         if len(found) == 12_003:  # the server then uses a smaller table, and repeats some keys
-            batch, kept = notes.batch(), set(found[-300:])
-            for number in range(20_000):
-                if f"k{number}" not in kept:
-                    batch.delete(f"k{number}")
-            await batch.commit()
+            kept = set(found[-300:])
+            for begin in range(0, 20_000, 1000):
+                batch = notes.batch()
+                for key in {f"k{number}" for number in range(begin, begin + 1000)} - kept:
+                    batch.delete(key)
+                await batch.commit()
             for _ in range(200):
                 await notes.delete("none")
             await notes.get_many(["k1"] * 5000)
