@@ -11,6 +11,7 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks, TurnContext, with_timeout
+from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
 pytestmark = pytest.mark.asyncio
 
@@ -90,9 +91,13 @@ async def test_the_time_limit_does_not_count_while_a_step_waits():
         context.report_wait("")
         await asyncio.sleep(60)
 
-    context = TurnContext("install", "2.0", "1.0", 1, waits.append)
+    def run():
+        context = TurnContext("install", "2.0", "1.0", 1, waits.append)
+        with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+            runner.run(with_timeout(install, "install", 0.5)(context))
+
     with pytest.raises(ConfigError, match=r"install did not finish within 0\.5 s"):
-        await with_timeout(install, "install", 0.5)(context)
+        await asyncio.to_thread(run)
     assert waits == ["a budget is spent"] * 10 + [""]
 
 
