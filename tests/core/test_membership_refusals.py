@@ -170,3 +170,13 @@ def test_a_member_with_a_contradicting_version_list_stops():
     assert evidence == (
         "a does not operate: version 2 of its version_list is b, the cluster's is c"
     )
+
+
+def test_a_master_with_a_late_vote_does_not_say_that_there_is_none():
+    """It asks again long before its lease ends."""
+    bench = operating()
+    status = node_status(bench.node, bench.now_s)
+    late = replace(status, quorum_lost=True, since_heartbeat_s=0.5)
+    assert local_blockers(replace(late, epoch=3), 0, store_answers=True) == []
+    (after_the_lease,) = local_blockers(replace(late, epoch=0), 0, store_answers=True)
+    assert after_the_lease.code == "no_master"

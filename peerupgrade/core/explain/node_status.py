@@ -154,7 +154,7 @@ def local_blockers(
         since_ms = _ago(now_ms, status.store_unreachable_s)
         found.append(reasons.store_unreachable(status.name, status.store_failure, since_ms))
     heartbeat_age_s = status.since_heartbeat_s
-    if refusal is None and status.quorum_lost:
+    if refusal is None and status.quorum_lost and not status.epoch:  # a master asks again in time
         found.append(reasons.no_quorum(status.name, locks, _ago(now_ms, status.quorum_lost_s)))
     elif (
         refusal is None
