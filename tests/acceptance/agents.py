@@ -181,6 +181,20 @@ class Agents:
         except TimeoutError:
             raise AssertionError(f"{asked} does not show {wanted}: {found}") from None
 
+    async def nothing_blocks(self, asked):
+        """Wait until `why` names no reason; an election may be under way at any time."""
+        found = None
+
+        async def reached():
+            nonlocal found
+            code, found, _ = await self.ask(asked, "why")
+            return code == ExitCode.OK and found["blockers"] == []
+
+        try:
+            await eventually(reached)
+        except TimeoutError:
+            raise AssertionError(f"{asked} still says: {found}") from None
+
     def watch(self, name):
         """Run `watch` in a process, and return a function that returns its events."""
         told = self.directory / f"{name}.watch"

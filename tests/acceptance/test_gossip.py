@@ -53,11 +53,15 @@ async def test_gossip_reports_every_change_of_a_member(agents):
 
         await eventually(heard)
 
+    async def admitted(after):  # gossip tells of it before the store does
+        listed = (await agents.until("a", ("b", "alive"), ("c", "alive")))["c"]["incarnation"]
+        return listed if (listed or 0) > after else None
+
     await watched([])
     agents.start("b")
     agents.start("c")
     await agents.until("b", ("a", "alive"), ("c", "alive"))
-    first = (await agents.until("a", ("b", "alive"), ("c", "alive")))["c"]["incarnation"]
+    first = await eventually(lambda: admitted(after=0))
     agents.install("b", "2.0")
 
     agents.signal("c", signal.SIGKILL)
@@ -71,8 +75,7 @@ async def test_gossip_reports_every_change_of_a_member(agents):
     assert "gossip of a: failed by " in older["evidence"]
 
     agents.start("c")
-    again = (await agents.until("a", ("c", "alive")))["c"]
-    assert again["incarnation"] > first
+    await eventually(lambda: admitted(after=first))
     agents.signal("c", signal.SIGSTOP)
     await watched(STORY[:5])
     agents.signal("c", signal.SIGCONT)
@@ -198,7 +201,7 @@ async def test_gossip_brings_the_record_to_a_node_without_the_store(agents, stor
 
 async def test_a_killed_node_is_reported_without_an_upgrade(agents):
     await agents.form("a", "b", "c")
-    assert (await agents.ask("a", "why"))[0] == ExitCode.OK
+    await agents.nothing_blocks("a")
     agents.signal("c", signal.SIGKILL)
     found = await agents.until("a", ("c", "failed"))
     assert (found["c"]["state"], found["a"]["state"]) == ("failed", "serving")

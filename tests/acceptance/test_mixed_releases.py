@@ -55,10 +55,6 @@ async def acts_at(agents, asked, version):
     await eventually(reached, 120)
 
 
-async def has_no_blockers(agents, asked):
-    return (await agents.ask(asked, "why"))[0] == ExitCode.OK
-
-
 @pytest.mark.trial
 @pytest.mark.parametrize("masters", [OLD, NEW], ids=["old master", "new master"])
 async def test_agents_of_two_releases_do_everything_together(agents, store, last_release, masters):
@@ -90,7 +86,7 @@ async def test_agents_of_two_releases_do_everything_together(agents, store, last
     async with Redis.from_url(store.url) as client:
         await client.flushall()
     await agents.formed(*names)
-    await eventually(lambda: has_no_blockers(agents, others[0]))
+    await agents.nothing_blocks(others[0])
     code, answer, said = await agents.ask(masters[1], "upgrade", "start", "3.0", "--wait")
     assert code == ExitCode.OK, said
     assert answer["last_rollout"]["outcome"] == "done"

@@ -344,8 +344,7 @@ async def test_a_release_with_failing_probes_rolls_back(agents):
     assert steps(agents, first).count("undrain") == 1  # only with what it had
     _, history, _ = await agents.ask("a", "history")
     assert {one["after"] for one in history["entries"]} <= {None, "1.0"}
-    _, why, _ = await agents.ask("a", "why")
-    assert why["blockers"] == []
+    await agents.nothing_blocks("a")
 
 
 # --- commands during a rollout --------------------------------------------------------------------
@@ -427,7 +426,7 @@ async def test_a_drained_node_returns_to_the_version_of_the_others(agents):
     assert code == ExitCode.OK, said
     b = (await agents.members("a"))["b"]
     assert (b["installed"], b["state"], b["drained"]) == ("1.0", "serving", False)
-    assert (await agents.ask("a", "why"))[1]["blockers"] == []
+    await agents.nothing_blocks("a")
 
 
 async def test_all_nodes_are_restarted_one_after_the_other(agents):
