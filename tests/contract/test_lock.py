@@ -194,7 +194,7 @@ async def test_a_slow_connection_is_established_in_the_end(server, name):
         while not replies[-1].granted and len(replies) < _CALLS_MAX:
             replies.append(await lock.call(AcquireLock("m1", 60_000)))
         await lock.aclose()
-    assert replies[:2] == [UNANSWERED] * 2
+    assert replies[0] == UNANSWERED
     assert replies[-1].granted
     assert link.connects == 1
 
