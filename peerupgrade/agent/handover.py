@@ -175,9 +175,7 @@ async def _may_go_on(program: RunningProgram) -> bool:
     """Wait before the next attempt; end the program if it has to stop."""
     loop = asyncio.get_running_loop()
     stopped = loop.create_future()
-    for number in (
-        STOPS + REQUESTS
-    ):  # requests are held back, but not by threads of the failed start
+    for number in STOPS + REQUESTS:  # threads of the failed start do not hold requests back
         catch_signal(number, stopped.cancel)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPS)
     lease_s = program.until_s - BoottimeClock().now_s() if program.until_s else inf
