@@ -69,7 +69,7 @@ class Walk(Cluster):
         try:
             await self.until(gone)
         except TimeoutError:
-            raise AssertionError(f"{code} {subject!r} stays") from None
+            raise AssertionError(f"{code} {subject!r} stays: {await self.why(asked)}") from None
 
     async def command(self, *words):
         (name, *_) = self.nodes
