@@ -22,6 +22,7 @@ from peerupgrade.core.messages.inputs import (
     InstalledChanged,
     PacketReceived,
     PersistFailed,
+    Resign,
     SetAway,
     Start,
     Stop,
@@ -367,6 +368,29 @@ def test_a_node_without_a_record_attaches_on_standby():
     bench.feed(reply)
     assert bench.membership.registered
     assert store.record.identity == ""
+
+
+def test_a_node_whose_lease_lapses_during_a_quarantine_attaches_again():
+    """Only a member can become master, and only a master ends the quarantine."""
+    bench = operating(lease_s=3.0)
+    bench.identity = "restarted"
+    bench.feed(BroadcastReceived(Subscribed())).settle()
+    attached = bench.store.members["a"]
+    bench.now_s += 3.0
+    bench.feed(Resign()).settle()  # any input lets it notice the lapse
+    assert bench.operated == ["1.0", None]
+    assert bench.node.mastership.eligible
+    assert bench.store.members["a"].incarnation > attached.incarnation
+
+
+def test_a_start_whose_admission_was_excluded_is_followed_by_a_new_one():
+    crashed = Bench(formed()).start()
+    crashed.feed(crashed.ask())
+    crashed.ask()  # it is admitted, but never learns that
+    crashed.do(Exclude("a", "ann", "gone", True, crashed.store.members["a"].incarnation))
+    assert "a" not in crashed.store.members
+    bench = Bench(crashed.store, memory=crashed.membership.persisted_state).start().settle()
+    assert bench.operated[-1:] == ["1.0"]
 
 
 def test_a_node_that_missed_a_wipe_is_no_longer_a_member():

@@ -100,8 +100,8 @@ class Registration:
     renew: bool = False
 
     def end(self) -> None:
-        """Note that the node is no longer registered. It will request admission."""
-        self.registered, self.refused_at = False, NO_MARK
+        """Note that the node is no longer registered. It will attach or request admission again."""
+        self.registered, self.attached_in, self.refused_at = False, 0, NO_MARK
 
     def request_admission(self) -> None:
         """Have the node admitted again, even if a request was refused before."""

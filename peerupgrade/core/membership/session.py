@@ -663,7 +663,8 @@ class Membership:
         self.registration.refused(request, reply.view, self.config)
         if reply.rule == Rule.EXCLUDED:
             if not self.registration.registered and self.operating is None:
-                return self.disk.begin_new_start()  # an earlier start was excluded
+                self.registration.end()  # the refusal is about an earlier start
+                return self.disk.begin_new_start()
             self.registration.registered = False
             return self._suspend(NodeState.EXCLUDED, "it was excluded; start it again")
         if reply.rule in _NOT_OF_THIS_STORE:
