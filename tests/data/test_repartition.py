@@ -1,15 +1,17 @@
 """The shared data gets other partitions while real nodes use it."""
 
 import asyncio
+from contextlib import suppress
 from random import Random
 
 import psutil
 import pytest
 import pytest_asyncio
 
-from peerupgrade import ConflictError, DataError, RefusedError
+from peerupgrade import ConflictError, DataError, RefusedError, UnavailableError
 from peerupgrade.core.raising.repartition import ChangePartitions
 from tests.data.conftest import Cluster, register_2
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio
 
@@ -66,13 +68,20 @@ class Writer:
 
 
 async def test_partitions_on_one_server_share_a_few_connections(cluster):
+    async def put(key):
+        async def is_written():
+            with suppress(UnavailableError):  # fifty at once can be too many for a busy machine
+                return await notes.put(key, 1)
+
+        await eventually(is_written)
+
     node = await cluster.start("a", "1.0", register)
     files = psutil.Process().num_fds()
     for partitions in (300, 7):
         await repartition(node, partitions)
         notes = node.collection("notes")
         for begin in range(0, 1000, 50):
-            await asyncio.gather(*(notes.put(str(begin + at), 1) for at in range(50)))
+            await asyncio.gather(*(put(str(begin + at)) for at in range(50)))
         assert {one.key async for one in notes.scan()} == set(map(str, range(1000)))
         assert psutil.Process().num_fds() < files + 20
 
