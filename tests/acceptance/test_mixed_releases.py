@@ -74,9 +74,9 @@ async def test_agents_of_two_releases_do_everything_together(agents, store, last
     assert code == ExitCode.OK, said
     assert answer["last_rollout"]["outcome"] == "done"
     await acts_at(agents, masters[0], "2.0")
-    code, _, said = await agents.ask("c", "rollback", "1.0", "--yes")
-    assert code == ExitCode.REFUSED
-    assert "a, b, e would ignore a rollout of an older version" in said
+    code, _, said = await agents.ask("c", "rollback", "1.0", "--yes", "--wait")
+    assert code == ExitCode.OK, said
+    await acts_at(agents, masters[0], "1.0")
 
     master = await led_by(agents, masters)
     agents.signal(master, signal.SIGKILL)

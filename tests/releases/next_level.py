@@ -7,16 +7,18 @@ import shutil
 from pathlib import Path
 
 import peerupgrade
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 
-_COUNT_REPORTS = """
-if tonumber(record.level) >= 4 then
+_NEXT = HIGHEST_LEVEL + 1
+_COUNT_REPORTS = f"""
+if tonumber(record.level) >= {_NEXT} then
   known.reports = text(tonumber(known.reports or '0') + 1)
 end
 """
 # File -> text -> its replacement.
 _CHANGES = {
     "__init__.py": {f'__version__ = "{peerupgrade.__version__}"': '__version__ = "9.0.0"'},
-    "core/model/levels.py": {"HIGHEST_LEVEL = 3": "HIGHEST_LEVEL = 4"},
+    "core/model/levels.py": {f"HIGHEST_LEVEL = {HIGHEST_LEVEL}": f"HIGHEST_LEVEL = {_NEXT}"},
     "core/model/member.py": {
         "    health_since_ms: int = 0": "    reports: int = 0\n    health_since_ms: int = 0"
     },
@@ -29,7 +31,7 @@ _CHANGES = {
     "core/gossip/machine.py": {
         "ping.sequence, self._id, self._piggybacked_news())": (
             "ping.sequence, self._id, self._piggybacked_news(),"
-            " self.record is not None and self.record.level >= 4)"
+            f" self.record is not None and self.record.level >= {_NEXT})"
         )
     },
     "wire/packets.py": {

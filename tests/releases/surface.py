@@ -199,13 +199,13 @@ def breaks(before, now, path=()):
             yield (*path, name), "changed"
 
 
-def unannounced(before, now, changelog):
+def unannounced(before, now, changelog, since):
     """List what was removed, and the changes that the changelog does not announce.
 
-    The section "Changed" of the next release must name what has changed, as code.
+    A section "Changed" of a release after `since` must name what has changed, as code.
     """
-    newest = re.split(r"^## ", changelog, flags=re.MULTILINE)[1]
-    parts = re.split(r"^### ", newest, flags=re.MULTILINE)
+    later, _ = changelog.split(f"\n## {since} ")
+    parts = re.split(r"^###? ", later, flags=re.MULTILINE)
     changed = "".join(part for part in parts if part.startswith("Changed\n"))
     announced = set(re.findall(r"`([^`]+)`", changed))
     return [

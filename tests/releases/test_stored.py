@@ -10,6 +10,8 @@ from redis import Redis
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.compat import first_format
+from peerupgrade.core.admission import violated_level_rule
+from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from tests.releases import fill
 from tests.releases.stored import restore
 from tests.support.releases import RELEASES
@@ -25,6 +27,11 @@ async def opened(stored, directory):
     async with EmbeddedServer(directory / "server", tcp=True) as server:
         restore(json.loads(stored.read_text()), server.url, directory / "state")
         yield lambda *names, **more: fill.make(server.url, directory / "state", *names, **more)
+
+
+@pytest.mark.parametrize("level", range(1, HIGHEST_LEVEL + 1))
+async def test_this_release_joins_a_cluster_of_every_earlier_level(level):
+    assert violated_level_rule(level, LOWEST_LEVEL, HIGHEST_LEVEL) == ""
 
 
 @on_every_release

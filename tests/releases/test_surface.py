@@ -24,7 +24,8 @@ CHANGELOG = """# Changelog
 @pytest.mark.parametrize("kept", RELEASES[1:], ids=lambda path: path.name)
 def test_nothing_breaks_programs_for_an_older_release(kept):
     before = json.loads((kept / "surface.json").read_text())
-    assert unannounced(before, json.loads(json.dumps(surface())), page("changelog")) == []
+    now = json.loads(json.dumps(surface()))
+    assert unannounced(before, now, page("changelog"), kept.name) == []
 
 
 def test_additions_are_no_breaks():
@@ -44,7 +45,7 @@ def test_what_callers_must_give_now_is_a_break():
 def test_changes_must_be_announced_and_removals_are_forbidden():
     now = {"settings": {"zone": {"value": "number"}}, "options": {"--old": "required"}}
     before = BEFORE | {"settings": BEFORE["settings"] | {"zone": {"value": "text"}}}
-    assert unannounced(before, now, CHANGELOG) == [
+    assert unannounced(before, now, CHANGELOG, "0.1.0") == [
         "settings > soak is removed",
         "settings > zone > value is changed",
     ]

@@ -7,17 +7,18 @@ next one, like the acting version, and never falls.
 
 To add something that older releases cannot read (a field that they must respect, a packet, an
 argument of a script), increase `HIGHEST_LEVEL`, and use it only where the level of the record is
-high enough. `LOWEST_LEVEL` may rise one release later.
+high enough. `LOWEST_LEVEL` never rises: what any release has stored must open in all later ones.
 
     1  release 0.1
     2  masters respect freezes, and rollouts with stages, a start time, an order or a probation;
        shared data can have partitions; members acknowledge a floor directly to the master
     3  values of shared data keep their type; rollouts can run tasks or install an older version;
        commits broadcast only what they have changed
+    4  a downgrade lowers the acting version only after every member has prepared the older release
 """
 
 LOWEST_LEVEL = 1
-HIGHEST_LEVEL = 3
+HIGHEST_LEVEL = 4
 
 
 def level_with(partitions: int) -> int:
