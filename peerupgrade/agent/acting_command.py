@@ -9,14 +9,13 @@ from peerupgrade.agent.command_runs import STEP_PROGRAMS
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
-_TIMEOUT_S = 60.0
-
 
 class ActingCommand:
     """A callback for `on_acting` that runs a command, and fails if the command does."""
 
-    def __init__(self, command: str) -> None:
+    def __init__(self, command: str, timeout_s: float) -> None:
         self._command = command
+        self._timeout_s = timeout_s
         self._has_run = False
 
     async def __call__(self, version: str, previous: str | None) -> None:
@@ -28,7 +27,7 @@ class ActingCommand:
         ran = await STEP_PROGRAMS.run(
             "on_acting_command",
             self._command,
-            timeout_s=_TIMEOUT_S,
+            timeout_s=self._timeout_s,
             variables={"PEERUPGRADE_ACTING": version, "PEERUPGRADE_PREVIOUS": previous or ""},
             leaves_program=True,
         )

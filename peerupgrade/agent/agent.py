@@ -335,10 +335,13 @@ class Agent:
         if self._program is not None:
             node.on_acting(self._program.set_acting)
             node.supervise(self._program.supervision)
+            if own.run_listen:
+                node.let_releases_take_over()
         turn_steps = with_tasks(own, self._turn_steps, state_directory(settings))
         if own.on_acting_command:
-            tell = ActingCommand(own.on_acting_command)
+            tell = ActingCommand(own.on_acting_command, own.step_timeout_s)
             node.on_acting(tell)
+            node.remember_switches()
             if "verify" in turn_steps:  # in a new pod, the program waits for what this writes
                 verify, is_done = turn_steps["verify"]
                 turn_steps["verify"] = tell.before(verify, lambda: node.acting), is_done

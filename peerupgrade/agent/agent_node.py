@@ -69,6 +69,14 @@ class AgentNode(Node):
         """Announce that the agent runs the program, and reports its state by `program_changed`."""
         self._supervision = supervision
 
+    def let_releases_take_over(self) -> None:
+        """Announce that a new release starts beside the one that serves."""
+        self._config = structs.replace(self._config, takes_over=True)
+
+    def remember_switches(self) -> None:
+        """Announce that a switch must be repeated after a restart, until it has succeeded."""
+        self._config = structs.replace(self._config, has_lasting_switches=True)
+
     def program_changed(self, state: ProgramState, how: str = "") -> None:
         """Report that the program was started, has exited, or was stopped on purpose.
 
@@ -159,6 +167,12 @@ class AgentNode(Node):
             return False
         waits = progress.step is TurnStep.DRAIN and progress.note
         return progress.step in (TurnStep.DRAIN, TurnStep.LEAVE) and not waits
+
+    @property
+    def is_returning(self) -> bool:
+        """True while the node waits to be admitted again at the end of its upgrade."""
+        progress = self._parts.core.membership.disk.newest.turn_progress
+        return progress is not None and progress.step is TurnStep.RETURN and not progress.is_over
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback()` whenever the state of the node may have changed."""

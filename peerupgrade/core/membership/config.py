@@ -36,6 +36,9 @@ class NodeConfig(Struct, frozen=True):
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
     prepares: bool = False  # whether there is a prepare step
+    takes_over: bool = False  # whether a new release starts beside the one that serves
+    # Whether a switch changes something that outlives the node, such as a database (R44).
+    has_lasting_switches: bool = False
     bootstrap_expect: int = 1
     partitions: int = 1  # of the shared data of a new cluster
     quarantine_s: float = 5.0

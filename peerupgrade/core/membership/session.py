@@ -38,7 +38,9 @@ from peerupgrade.core.membership.switching import (
     OperatingState,
     incompatibility,
     may_run_unconfirmed,
+    owed_switch,
     reason_to_stop,
+    with_switch_owed,
 )
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.effects import (
@@ -512,6 +514,8 @@ class Membership:
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
         may_be_on = (None, probation.version if probation is not None else None)
+        if owed_switch(self.switch, self.disk.newest) is not None:
+            return True
         return self.switch.draining or self.provisional not in may_be_on  # mutant: R37 disk
 
     # --- replies ----------------------------------------------------------------------------------
@@ -766,6 +770,8 @@ class Membership:
             if record.acting_order < known.acting_order:
                 self._stale = True
                 return state
+        if self.config.has_lasting_switches:
+            state = with_switch_owed(state, record)
         return replace(state, record=record, epoch=max(record.epoch, state.epoch))
 
     # --- operating --------------------------------------------------------------------------------
@@ -790,8 +796,9 @@ class Membership:
         reason = incompatibility(self.config, record)
         if reason:
             return self._suspend(NodeState.SUSPENDED, reason)
-        if self.operating != record.acting:
-            return [self.switch.begin_switch(self.now_s, record.acting)]
+        owed_from = owed_switch(self.switch, self.persisted_state)
+        if self.operating != record.acting or owed_from is not None:
+            return [self.switch.begin_switch(self.now_s, record.acting, owed_from)]
         probation = record.probation
         return self.switch.behave(probation.version if probation is not None else None)
 
@@ -820,6 +827,9 @@ class Membership:
         self.state, self.reason, self.rule = NodeState.OPERATING, "", ""
         self.refusal = None
         effects = self.switch.operate(now, version, record.raised_revision)
+        newest = self.disk.newest
+        if self.switch.previous is not None and owed_switch(self.switch, newest) is not None:
+            effects += self.disk.save(replace(newest, owed_from=None))
         return effects + self._adopt_acting_version() + self.request_next(now)
 
     def switch_failed(self, now: float, attempt: int, error: str) -> list[Effect]:

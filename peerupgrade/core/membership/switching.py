@@ -3,11 +3,18 @@
 Theory of operation: a switch begins with the application's callbacks. Once they have succeeded, the
 node operates at the new version while operations that began under the previous one drain (R15).
 Each switch has a number, so late results of an earlier one are ignored.
+
+Callbacks that fail may have done half of their work. So a switch that has not succeeded is owed
+(R44). If the cluster returns to the version that the node still operates at, the callbacks are told
+so. If their work outlives the node, the debt is on disk as well: a node that starts with one first
+runs the callbacks as at every start, so that its program can run, and then repeats the switch.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import (
@@ -30,6 +37,8 @@ class OperatingState:
 
     version: Version | None = None
     switching: Version | None = None  # the version whose callbacks are running
+    previous: Version | None = None  # from which they switch; None: the node begins to operate
+    unfinished: Version | None = None  # the version of a switch away from `version` that has begun
     attempt: int = 0
     failures: int = 0  # consecutive failures of callbacks
     draining: bool = False
@@ -40,13 +49,20 @@ class OperatingState:
     began_s: float = 0.0  # the node's clock at the first attempt to switch to this version
     operates_since_s: float = 0.0
 
-    def begin_switch(self, now_s: float, version: Version) -> Effect:
-        """Start the callbacks for a version."""
+    def begin_switch(
+        self, now_s: float, version: Version, owed_from: Version | None = None
+    ) -> Effect:
+        """Start the callbacks for a version.
+
+        `owed_from` is the version to switch from if the node operates at `version` already.
+        """
         if not self.failures:
             self.began_s = now_s
-        self.switching = version
+        self.switching, self.previous = version, owed_from or self.version
+        if self.version not in (None, version):
+            self.unfinished = version  # mutant: R44 back
         self.attempt += 1
-        return Switch(version, self.version, self.attempt)
+        return Switch(version, self.previous, self.attempt)
 
     def is_current(self, attempt: int) -> bool:
         """True if callbacks that have ended belong to the current switch."""
@@ -74,7 +90,7 @@ class OperatingState:
         """Operate at a version from now on."""
         self.operates_since_s = now_s
         self.version, self.draining, self.has_operated = version, True, True
-        self.running = ""
+        self.running, self.unfinished = "", None
         self.raised_revision, self.provisional = raised_revision, None
         return [Operate(version, ""), Drain(Behaviour(version), self.attempt)]
 
@@ -98,8 +114,24 @@ class OperatingState:
         if self.version is None:
             return []
         self.version, self.provisional, self.draining = None, None, False
-        self.running = ""
+        self.running, self.unfinished = "", None
         return [Operate(None, reason)]
+
+
+def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None:
+    """Return the version from which a node must still switch to the one that it operates at."""
+    if state.record is None or switch.version is None or switch.version != state.record.acting:
+        return None
+    return state.owed_from or switch.unfinished
+
+
+def with_switch_owed(state: PersistedState, record: ClusterRecord) -> PersistedState:
+    """Note the switch that a new record asks for, so that a restart does not forget it (R44)."""
+    before = state.record.acting if state.record is not None else None
+    if before is None or before == record.acting:
+        return state
+    is_older_debt = state.owed_from not in (None, record.acting)
+    return state if is_older_debt else replace(state, owed_from=before)  # mutant: R44
 
 
 def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:

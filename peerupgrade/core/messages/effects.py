@@ -43,6 +43,8 @@ class PersistedState(Struct, frozen=True):
     turn_progress: TurnProgress | None = None  # of its latest upgrade in a rollout
     store: str = ""  # place of the store that admitted it; "": unknown, as in older releases
     confirmed: Version | None = None  # installed when last confirmed as a member; None: it is none
+    # The acting version before that of `record`, until the switch from it has succeeded.
+    owed_from: Version | None = None
 
 
 class Requester(StrEnum):
