@@ -14,7 +14,8 @@ crashes is started again after a pause, which grows as long as it keeps crashing
 
 A program that has its sockets from the agent (`run_listen`) goes on during its upgrade, while the
 acting version cannot change. The restart step starts the installed version beside it. Once that is
-healthy, it gets all new connections, and the earlier one finishes its requests and ends.
+healthy, it gets all new connections, and the earlier one finishes its requests and ends. If the
+upgrade is given up before, the earlier one serves on while the node installs it again and returns.
 
 All processes that the program has started end with it. On Linux the kernel ends the program with an
 agent that is killed, unless the program has changed its user. What a killed agent has left running
@@ -277,6 +278,9 @@ class Supervisor:
         old = self._run
         if old is not None and self._goes_on():
             versions, variables = await self._read(), self._variables()
+            if versions == old.versions and not context.task:
+                self._in_turn = True
+                return f"{self._starter.where} has served with {versions[0]} all the time"
             if await self.succession.replace(old, versions, variables, self._take_over):
                 return f"{self._starter.where} has taken over"
         return await call(self._limited("restart", self._stop_and_start), context)
@@ -335,7 +339,11 @@ class Supervisor:
         """True if the running program also serves during the upgrade of its node."""
         program = self._run or self._adopted
         listens = program is not None and bool(program.sockets and self._settings.run_listen)
-        return listens and self._told == self._node.acting and self._node.status().keeps_program
+        status = self._node.status()
+        is_kept = status.keeps_program or (
+            status.state is NodeState.AWAY and self._node.is_returning
+        )
+        return listens and self._told == self._node.acting and is_kept
 
     def _keeps_sockets(self) -> bool:
         """True if connections wait for the next start of the program, instead of being refused."""

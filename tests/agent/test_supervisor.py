@@ -28,7 +28,7 @@ class Away:
     """A node in its turn, as far as its program sees it."""
 
     operating = acting = None
-    unconfirmed = is_drained = keeps_program = False
+    unconfirmed = is_drained = keeps_program = is_returning = False
     state = NodeState.AWAY
 
     def __init__(self):

@@ -6,6 +6,10 @@
 from tests.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R43", "a release that has not taken over stays installed after an abort", "False"),
+    Mutant("R43 late", "a release takes over after its upgrade was given up", "False"),
+    Mutant("R44", "a restart forgets a switch that has not succeeded", "state"),
+    Mutant("R44 back", "a program is not told that its failed switch was given up"),
     Mutant("R42", "a program goes on although the acting version has risen without it", "True"),
     Mutant(
         "R20 release",

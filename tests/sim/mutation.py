@@ -21,7 +21,10 @@ from tests.sim.tags import ROOT, mutated
 
 _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
-_SCENARIOS = ("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers")
+_SCENARIOS = (
+    *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
+    "takeover",
+)
 _NOT_NEEDED = ("cacheprovider", "schemathesis", "anyio", "valkey")
 
 

@@ -42,6 +42,7 @@ class SceneConfig(ClusterConfig):
     lock_servers: int = 1
     before_versions: frozenset = frozenset()
     installs: bool = True
+    takes_over: bool = False
     probing: Probing | None = None
 
 
@@ -54,6 +55,7 @@ class SceneHost(Host):
         preparing, ordered, probing: work that the process waits for.
         step_ends: how the steps of a node upgrade end.
         unhealthy: why the program's probes fail; "" if they succeed.
+        rejects: a release that does not become healthy beside the one that serves.
     """
 
     votes: tuple = ()
@@ -62,6 +64,7 @@ class SceneHost(Host):
     probing: int | None = None
     step_ends: inputs.StepOutcome = inputs.StepOutcome.DONE
     unhealthy: str = ""
+    rejects: str = ""
 
     def end_process(self):
         super().end_process()
@@ -99,7 +102,7 @@ class SceneCluster(ManualCluster):
     def _new_node(self, host, config):
         own = self.config
         steps = {StepPhase.BEFORE: own.before_versions}
-        config = replace(config, steps=steps, installs=own.installs)
+        config = replace(config, steps=steps, installs=own.installs, takes_over=own.takes_over)
         lock = MastershipConfig(own.lock_servers, own.ttl_s)
         return NodeCore(config, lock, host.disk, host.draws, probing=own.probing)
 
@@ -132,6 +135,9 @@ class SceneCluster(ManualCluster):
             case effects.RunTurnStep(order):
                 host.ordered = order
                 self._steps_begun.append((host.name, order))
+            case effects.StopTurnStep() if self.config.takes_over:
+                order, host.ordered = host.ordered, None
+                self._feed(host, inputs.TurnStepEnded(order, inputs.StepOutcome.FAILED))
             case effects.RunHooks():
                 host.preparing = effect
             case effects.StopHooks():
@@ -160,11 +166,14 @@ class SceneCluster(ManualCluster):
             done = progress.is_installed(host.installed)
             seen = inputs.StepOutcome.DONE if done else inputs.StepOutcome.NOT_DONE
             outcome = seen if progress.step is TurnStep.INSTALL else inputs.StepOutcome.UNKNOWN
+        elif progress.step is TurnStep.RESTART and str(host.installed) == host.rejects:
+            outcome = inputs.StepOutcome.FAILED
         elif outcome is inputs.StepOutcome.DONE:
             self._steps_done.append(progress)
             if progress.step is TurnStep.INSTALL:
                 host.installed = progress.version
-                self._feed(host, inputs.InstalledChanged(progress.version, host.lowest))
+            if progress.step is (TurnStep.RESTART if self.config.takes_over else TurnStep.INSTALL):
+                self._feed(host, inputs.InstalledChanged(host.installed, host.lowest))
         self._feed(host, inputs.TurnStepEnded(order, outcome))
 
     # --- faults -----------------------------------------------------------------------------------

@@ -52,6 +52,9 @@ class TurnProgress(Struct, frozen=True):
             be on the disk then, or none, whatever the node reports.
         task: as in `Rollout`. The node then keeps `version`, and `before` is still what its last
             upgrade has replaced.
+        undo_began: set once the node undoes an abandoned installation whose release has never
+            served (R43). It is the number of `Turn.interrupts` at that moment, because only a
+            further one gives up the undo as well.
     """
 
     turn: str
@@ -64,6 +67,7 @@ class TurnProgress(Struct, frozen=True):
     restores: bool = False
     partly_installed: bool = False
     task: str = ""
+    undo_began: int | None = None
 
     @property
     def is_out_of_service(self) -> bool:
@@ -81,10 +85,17 @@ class TurnProgress(Struct, frozen=True):
         """True if an earlier version is brought back; release 0.1 shows that only by the order."""
         return self.restores or (not self.task and self.version < self.before)
 
+    @property
+    def is_undoing(self) -> bool:
+        """True until the release that has served all the time is installed again (R43)."""
+        return self.undo_began is not None and self.partly_installed
+
     def is_abandoned(self, turn: Turn | None) -> bool:
         """True if the node is to return without this version; `turn`: its turn now, if any."""
-        if turn is None or turn.id != self.turn:
-            return True
+        if turn is None or turn.id != self.turn:  # nobody could retry a step that fails
+            return not (self.is_undoing and self.state is TurnState.RUNNING)
+        if self.is_undoing and turn.interrupts == self.undo_began:
+            return False
         return turn.abandoned and not (turn.restores and self.is_restoring)
 
     def is_installed(self, installed: Version) -> bool:

@@ -255,6 +255,11 @@ def _note(progress: TurnProgress) -> str:
 
 
 def _decide(name: str, progress: TurnProgress) -> str:
+    if progress.is_undoing:
+        return (
+            f"peerupgrade upgrade retry {name}; or accept that its next start may run"
+            f" {progress.before}: upgrade skip {name} --now"
+        )
     return f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
 
 

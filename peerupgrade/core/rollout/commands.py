@@ -385,7 +385,7 @@ def _check_supported(
 
 
 def _change(snapshot: Snapshot, rollout: Rollout, command: _RolloutCommand) -> tuple[Rollout, str]:
-    if rollout.aborted and not isinstance(command, AbortRollout | SkipNode):
+    if rollout.aborted and not isinstance(command, AbortRollout | SkipNode | RetryNode):
         raise _already_aborted(rollout)
     match command:
         case ChangeRollout():
@@ -545,11 +545,14 @@ def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
     if preparation in failed_preparations(snapshot, rollout):
         return retry_preparations(lift_pause_of(rollout, node), (preparation,), snapshot.now_ms)
     turn, pending = rollout.turn_of(node), {member.id for member in pending_members(snapshot)}
-    if turn is None and node in rollout.failed and node not in pending:  # else it is rolled back
+    is_left_out = turn is None and node in rollout.failed and not rollout.aborted
+    if is_left_out and node not in pending:  # else it is rolled back
         return take_in(rollout, node)
     progress = turn_progress(snapshot.members.get(node), turn) if turn is not None else None
     if turn is None or progress is None or not is_stopped(progress, turn):
         check_member(snapshot, rollout, node)
+        if rollout.aborted:
+            raise _already_aborted(rollout)
         returns = (turn is not None and turn.abandoned) or node in rollout.failed
         raise RefusedError(
             f"{node} returns without the upgrade" if returns else f"no step has failed on {node}",

@@ -19,6 +19,9 @@ A task, such as a restart, takes the place of `install` and `restart`. The node 
 
 In a rollback, the node first installs what it had before, if an installation has begun. It does so
 whatever is installed now: a failed installation can leave any version, or one that nobody can read.
+
+If a new release starts beside the one that serves, and the upgrade is abandoned before it has taken
+over, the node undoes the installation (R43). Otherwise its next start would run that release.
 """
 
 from __future__ import annotations
@@ -82,6 +85,8 @@ class NodeUpgrade:
         if self._must_restore(progress):
             return self._restore(progress)
         abandoned = progress.is_abandoned(self._turn)
+        if abandoned and self._must_undo(progress):  # mutant: R43
+            return self._undo(progress)
         if progress.state in (TurnState.FAILED, TurnState.UNKNOWN):
             if abandoned:
                 return self._return_early(progress)
@@ -143,11 +148,42 @@ class NodeUpgrade:
             attempt=progress.attempt + 1,
             note="",
             restores=True,
+            undo_began=None,
         )
-        return [
-            Emit(EventName.TURN, f"back from {restoring.before} to {restoring.version}"),
-            *self._save(restoring),
-        ]
+        return self._go_back(restoring)
+
+    def _must_undo(self, progress: TurnProgress) -> bool:
+        """True if a release may be on the disk that has not taken over from the serving one."""
+        record = self.membership.persisted_state.record
+        if not self.membership.config.takes_over or progress.task or self.running is not None:
+            return False
+        return (
+            progress.partly_installed
+            and progress.undo_began is None
+            and progress.step in (TurnStep.INSTALL, TurnStep.RESTART)
+            and record is not None
+            and record.acting is not None
+            and progress.before >= record.acting
+        )
+
+    def _undo(self, progress: TurnProgress) -> list[Effect]:
+        """Begin to install the release that has served all the time."""
+        undoing = replace(
+            progress,
+            version=progress.before,
+            before=progress.version,
+            step=TurnStep.LEAVE,
+            state=TurnState.RUNNING,
+            attempt=max(progress.attempt, self._turn.attempt if self._turn else 0) + 1,
+            note="",
+            restores=not progress.is_restoring,
+            undo_began=self._turn.interrupts if self._turn is not None else 0,
+        )
+        return self._go_back(undoing)
+
+    def _go_back(self, progress: TurnProgress) -> list[Effect]:
+        back = Emit(EventName.TURN, f"back from {progress.before} to {progress.version}")
+        return [back, *self._save(progress)]
 
     def _read_turn(self) -> None:
         """Read this node's turn from the record, unless the store is unverified."""
@@ -259,7 +295,7 @@ class NodeUpgrade:
 
     def _run_step(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         if self.running is not None:
-            if abandoned and drain_waits(progress):
+            if abandoned and (drain_waits(progress) or self._waits_to_take_over(progress)):
                 return self._end_wait()
             return self._interrupt_step(progress)
         if self.preparation.running is not None:  # mutant: R34p
@@ -269,13 +305,22 @@ class NodeUpgrade:
         begun = self._started_here == _attempt_key(progress)
         if abandoned and not begun and progress.step in (TurnStep.DRAIN, TurnStep.VERIFY):
             return self._return_early(progress)  # interrupted, and no longer needed
+        if abandoned and self._waits_to_take_over(progress):
+            return self._return_early(progress)
         # mutant: turn check
         self.running, self._ends_wait = TurnStepOrder(progress, check_only=not begun), False
         self._interrupts_seen = self._turn.interrupts if self._turn is not None else 0
         return [RunTurnStep(self.running)]
 
+    def _waits_to_take_over(self, progress: TurnProgress) -> bool:
+        """True if the running step gives the clients to another process once that is healthy."""
+        restarts = progress.step is TurnStep.RESTART and progress.task in ("", TurnStep.RESTART)
+        has_done_so = not progress.task and self._is_installed(progress)
+        # mutant: R43 late
+        return restarts and self.membership.config.takes_over and not has_done_so
+
     def _end_wait(self) -> list[Effect]:
-        """Interrupt a drain step that waits, perhaps for days, and is no longer needed."""
+        """Interrupt a step that only waits, perhaps for days, and is no longer wanted."""
         if self._ends_wait:
             return []
         self._ends_wait = True
@@ -369,7 +414,8 @@ class NodeUpgrade:
             case StepOutcome.NOT_DONE if (
                 progress.is_abandoned(self._turn) and progress.step is TurnStep.INSTALL
             ):
-                return [event, *self._return_early(progress)]
+                back = self._undo if self._must_undo(progress) else self._return_early
+                return [event, *back(progress)]
             case StepOutcome.NOT_DONE:
                 self._started_here = _attempt_key(progress)
                 return [event, *self.reconcile(now)]

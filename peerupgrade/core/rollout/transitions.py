@@ -221,6 +221,8 @@ def _handle_failure(
     assert record is not None
     why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
     progress = turn_progress(member, turn)
+    if progress is not None and progress.is_undoing:
+        forward = False  # it is left out already, and nothing is left to roll back
     if forward and progress is not None and progress.step is TurnStep.RETURN:
         rollback = _roll_back(snapshot, rollout, member, why)
         if rollback is not None:
