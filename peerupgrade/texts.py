@@ -9,14 +9,18 @@ from __future__ import annotations
 
 import codecs
 import json
+import logging
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from select import select
 
+from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
+from peerupgrade.secrecy import masked
 
 _MARKS = (  # UTF-32 first, because its mark begins with that of UTF-16
     (codecs.BOM_UTF32_LE, "utf-32"),
@@ -36,6 +40,8 @@ _JSON = re.compile(r"[\[{]\s*[\"]")
 _QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"")
 _COMMENT = re.compile(r"\s#|^#(\s|$)")
 _COMMENT_OF_COMMAND = re.compile(r"\s#(\s|$)")  # others may be arguments, such as #operations
+_NEXT_PAIR = re.compile(r"([,;])(?=[^,;=]+=)")
+_NESTED_PAIR = re.compile(r"[^=]+=[^=]+=[^=]")  # dn=CN=a, but not the padding in key=YQ==
 _COMMANDS = ("_COMMAND", "_COMMANDS", "_RUN")
 _SHELL_VARIABLE = re.compile(r"\$[\w{]")
 
@@ -73,10 +79,11 @@ def read_file(path: str | Path, what: str = "") -> str:
     path = whole_path(what or "the path", str(path))
     where = f"{what} {path}".strip()
     try:
-        data = _from_pipe(str(path), where) if Path(path).is_fifo() else Path(path).read_bytes()
+        data = _from_pipe(str(path), where) if Path(path).is_fifo() else bounded.file_bytes(path)
         text = decode(data)
     except OSError as error:
-        raise ConfigError(f"cannot read {where}: {error.strerror}") from error
+        hint = _remedy(path, error)
+        raise ConfigError(f"cannot read {where}: {error.strerror}", hint=hint) from error
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise ConfigError(
@@ -88,6 +95,20 @@ def read_file(path: str | Path, what: str = "") -> str:
     return text
 
 
+def _remedy(path: str, error: OSError) -> str:
+    if isinstance(error, bounded.TooLargeError):
+        return "check that this is the right file"
+    if isinstance(error, PermissionError) and os.geteuid() == 0:
+        return f"root without capabilities needs permission like any user: chown root {path}"
+    return ""
+
+
+@cache
+def warn_once(text: str) -> None:
+    """Log a warning about a text, however often that text is read."""
+    logging.getLogger("peerupgrade").warning(text)
+
+
 def _from_pipe(path: str, where: str) -> bytes:
     """Read a pipe, such as the `<(command)` of a shell, once: later there is nothing in it.
 
@@ -97,7 +118,7 @@ def _from_pipe(path: str, where: str) -> bytes:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
             has_writer = bool(select([pipe], [], [], _PIPE_S)[0])
             os.set_blocking(pipe.fileno(), True)
-            found = pipe.read() if has_writer else b""
+            found = bounded.whole(pipe) if has_writer else b""
         if not found:
             raise ConfigError(
                 f"cannot read {where}: it is a pipe with nothing in it",
@@ -131,16 +152,15 @@ def read_value(path: str | Path, what: str) -> str:
 def variable(name: str) -> str:
     """Return a variable of the environment; "" if there is none.
 
-    Raises:
-        ConfigError: a comment follows the value.
+    What looks like a comment is part of the value, with a warning: a token may contain " #", but
+    the env files of containers and units also pass real comments on.
     """
     text = os.environ.get(name, "")
     comment = _COMMENT_OF_COMMAND if name.endswith(_COMMANDS) else _COMMENT
     if comment.search(_QUOTED.sub("", text)):
-        raise ConfigError(
-            f"{name} has a comment behind its value",
-            hint="put it on a line of its own, because env files of containers and units pass it"
-            " on; or quote the # if it is meant",
+        warn_once(
+            f"{name} has a '#', which is read as part of its value. If it begins a comment, put"
+            " that on a line of its own; if not, quotes around the value end this warning"
         )
     return plain(text)
 
@@ -189,7 +209,7 @@ def items(text: str) -> list[str]:
     quotes stays together, with its quotes.
     """
     if _JSON.match(text):
-        with suppress(ValueError):
+        with suppress(ValueError, RecursionError):
             found = json.loads(text)
             return [f"{key}={found[key]}" if isinstance(found, dict) else str(key) for key in found]
     found = _ITEM.finditer(text)
@@ -201,7 +221,48 @@ def split_at_commas(word: str) -> list[str]:
     if "://" in word:
         found = re.split(r",(?=[\w+]+://)", word)
     elif "=" in word:
-        found = re.split(r"[,;](?=[^,;=]+=)", word)
+        found = _split_pairs(word)
     else:
         found = word.split(",")
     return [item for item in found if item]
+
+
+def _split_pairs(word: str) -> list[str]:
+    """Split `a=1,b=2`. A value that is a pair itself, as in `dn=CN=a,OU=b`, keeps those after it.
+
+    The label `upgrade` is never part of such a value, because it decides the order of a rollout.
+    """
+    first, *rest = _NEXT_PAIR.split(word)
+    found = [first]
+    for separator, pair in zip(rest[::2], rest[1::2], strict=True):
+        if _NESTED_PAIR.match(found[-1]) and not pair.startswith("upgrade="):
+            found[-1] += separator + pair
+        else:
+            found.append(pair)
+    return found
+
+
+def option_items(word: str) -> list[str]:
+    """Split the value of an option that is a list; in `KEY="a,b=c"`, the quotes prevent that."""
+    key, _, value = word.partition("=")
+    if _QUOTED.fullmatch(value) and _NEXT_PAIR.search(value):
+        return [f"{key}={value[1:-1]}"]
+    return split_at_commas(word)
+
+
+def readings(where: str, words: Iterable[str]) -> Iterator[str]:
+    """Say how words were read that could be one KEY=VALUE or several; values may be secret."""
+    for word in words:
+        if _NEXT_PAIR.search(_QUOTED.sub("", word).partition("=")[2]):
+            keys = [item.partition("=")[0] for item in option_items(word)]
+            count = "one item" if len(keys) == 1 else f"{len(keys)} items"
+            yield masked(
+                f"{where} has a text with two readings, which is taken as {count}"
+                f" ({', '.join(keys)}). To be explicit, give the items separately, and write"
+                ' KEY="a,b=c" for a value with a comma'
+            )
+
+
+def unquoted_words(text: str) -> list[str]:
+    """Return the words of a variable, without the parts that are in quotes."""
+    return _QUOTED.sub("", text).split()

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from peerupgrade.errors import ConfigError
-from peerupgrade.texts import read_file
+from peerupgrade.texts import read_file, warn_once
 
 # What to do about an error, by the beginning of its text.
 _REMEDIES = {
@@ -22,11 +22,21 @@ _REMEDIES = {
         'put texts in straight quotes: name = "n1"; numbers have no unit'
     ),
 }
+_DEPTH_MAX = 100
+# The parser needs quadratic time and memory for the parts of a key such as a.b.c.
+_DEEP_KEY = re.compile(
+    rf"""(?:^|[\[{{,])(?:[ \t]*+(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+\.){{{_DEPTH_MAX}}}""",
+    re.MULTILINE,
+)
 _HEADER = re.compile(r"^[ \t]*\[+([^\]\n]+)\]", re.MULTILINE)
 
 
 def read_toml(
-    path: Path, known: Collection[str], *, in_tables: Collection[str] = ()
+    path: Path,
+    known: Collection[str],
+    *,
+    in_tables: Collection[str] = (),
+    harmless: Collection[str] = (),
 ) -> dict[str, Any]:
     """Read a TOML file.
 
@@ -34,17 +44,14 @@ def read_toml(
         path: path of the file.
         known: allowed keys.
         in_tables: those of them that a table may have, too.
+        harmless: those that a table may use as its own keys, such as a label named `zone`. Unless
+            the key also stands above the tables, it may be misplaced, so it gets a warning.
 
     Raises:
         ConfigError: the file cannot be read, is not TOML, or has an unknown or a misplaced key.
     """
     text = read_file(path)
-    try:
-        found = tomllib.loads(text)
-    except ValueError as error:
-        hints = [hint for text, hint in _REMEDIES.items() if re.match(text, str(error))]
-        hint = hints[0] if hints else "give a TOML file"
-        raise ConfigError(f"cannot read {path}: {error}", hint=hint) from error
+    found = _parse(path, text)
     for key, value in found.items():
         if key not in known:
             close = get_close_matches(key, known, n=1)
@@ -54,15 +61,43 @@ def read_toml(
             raise ConfigError(f"{path} has the unknown key {key!r}", hint=hint)
     headers = {re.sub(r"[\s\"']", "", line) for line in _HEADER.findall(text)}
     for header, table in _tables(found):
-        misplaced = [key for key in table if key in known and key not in in_tables]
-        # A table on one line ends there, so its keys are meant.
-        if misplaced and header in headers:
-            raise ConfigError(
-                f"{path} has {misplaced[0]} below [{header}], so it would belong to that table",
-                hint=f"put it above the tables; or write {header} = {{...}} on one line if it is"
-                " meant",
+        if header not in headers:
+            continue  # a table on one line ends there, so its keys are meant
+        for key in (key for key in table if key in known and key not in in_tables):
+            where = f"{path} has {key} below [{header}]"
+            hint = (
+                f"put it above the tables; or write {header} = {{...}} on one line if it is meant"
             )
+            if key not in harmless or not (key in found or isinstance(table[key], str)):
+                raise ConfigError(f"{where}, so it would belong to that table", hint=hint)
+            if key not in found:
+                warn_once(
+                    f"{where}, so it is read as a key of that table, not as a setting: {hint}"
+                )
     return found
+
+
+def _parse(path: Path, text: str) -> dict[str, Any]:
+    try:
+        if not _DEEP_KEY.search(text) and _is_shallow(found := tomllib.loads(text)):
+            return found
+    except RecursionError:
+        pass
+    except ValueError as error:
+        hints = [hint for text, hint in _REMEDIES.items() if re.match(text, str(error))]
+        hint = hints[0] if hints else "give a TOML file"
+        raise ConfigError(f"cannot read {path}: {error}", hint=hint) from error
+    raise ConfigError(
+        f"cannot read {path}: it is nested more than {_DEPTH_MAX} levels deep",
+        hint="check that this is the right file",
+    )
+
+
+def _is_shallow(value: object, depth: int = 0) -> bool:
+    if not isinstance(value, dict | list):
+        return True
+    inner = value.values() if isinstance(value, dict) else value
+    return depth < _DEPTH_MAX and all(_is_shallow(one, depth + 1) for one in inner)
 
 
 def _tables(found: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:

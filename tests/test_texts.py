@@ -39,6 +39,8 @@ OWN_FILES = {
     "agent/steps/environment_copy.py": "labels that it has written",
     "agent/steps/pip.py": "the marker of an installation, and what pip has written",
     "api/discovery.py": "files of running nodes",
+    "api/certificates.py": "checks the size of files that OpenSSL reads",
+    "adapters/redis/dial.py": "checks the size of files that OpenSSL reads",
     "cli/commands.py": "the list of commands in the package",
     "cli/look_up/templates.py": "templates in the package",
     "cli/reference.py": "the guide",
@@ -47,8 +49,14 @@ OWN_FILES = {
     "testing/gates.py": "Python modules, which declare their encoding",
     "ui/__init__.py": "the page in the package",
 }
-PLACES = ("texts.py", "demo/", "loadtest/", "sim/")  # the others start their own programs
-READERS = {"read_text", "read_bytes", "open"}
+PLACES = (
+    "texts.py",
+    "bounded.py",
+    "demo/",
+    "loadtest/",
+    "sim/",
+)  # the others start their own programs
+READERS = {"read_text", "read_bytes", "open", "file_text", "file_bytes", "check_sizes"}
 
 
 def reads(tree):
@@ -77,6 +85,19 @@ def test_there_is_no_other_way_in():
             found[place] = names
     assert found.keys() == OWN_FILES.keys()
     assert {name for names in found.values() for name in names} <= READERS
+
+
+def test_only_the_package_and_the_kernel_are_read_without_a_limit():
+    root = Path(peerupgrade.__file__).parent
+    found = {
+        place
+        for place in OWN_FILES
+        if {"read_text", "read_bytes"} & set(reads(ast.parse((root / place).read_text())))
+    }
+    of_kernel = {"agent/descendants.py", "agent/tasks.py", "api/discovery.py"}
+    of_python = {"agent/packages.py", "testing/gates.py"}
+    of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
+    assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}
 
 
 def test_another_way_in_is_noticed():
@@ -233,11 +254,12 @@ def test_a_program_with_a_blank_in_its_path_keeps_its_quotes(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["secret # of staging", "secret #staging", "# the secret", "#"])
-def test_a_comment_behind_a_value_is_refused_without_the_value(monkeypatch, text):
+def test_a_hash_is_part_of_the_value_with_a_warning(monkeypatch, caplog, text):
+    texts.warn_once.cache_clear()
     monkeypatch.setenv("PEERUPGRADE_TOKEN", text)
-    with pytest.raises(ConfigError, match="PEERUPGRADE_TOKEN has a comment behind") as refused:
-        texts.variable("PEERUPGRADE_TOKEN")
-    assert "secret" not in str(refused.value)
+    assert texts.variable("PEERUPGRADE_TOKEN") == texts.variable("PEERUPGRADE_TOKEN") == text
+    assert caplog.text.count("PEERUPGRADE_TOKEN has a '#', which is read as part of its value") == 1
+    assert "secret" not in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -255,6 +277,9 @@ def test_a_comment_behind_a_value_is_refused_without_the_value(monkeypatch, text
         ('note="a os=x', ['note="a', "os=x"]),
         ("[::1]:80,[::2]:80", ["[::1]:80", "[::2]:80"]),
         ('["a', ['["a']),
+        ("dn=CN=a,OU=b", ["dn=CN=a,OU=b"]),
+        ("rack=a,dn=CN=a;OU=b,upgrade=last", ["rack=a", "dn=CN=a;OU=b", "upgrade=last"]),
+        ("key=YQ==,os=x", ["key=YQ==", "os=x"]),
         ("racks=a,b os=x", ["racks=a,b", "os=x"]),
         ("redis://a,redis://b", ["redis://a", "redis://b"]),
         ("redis+sentinel://a,b/x redis://c", ["redis+sentinel://a,b/x", "redis://c"]),

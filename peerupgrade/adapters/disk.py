@@ -20,6 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from peerupgrade import bounded
 from peerupgrade.compat import first_format
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import ConfigError, DataError
@@ -30,6 +31,7 @@ _FILE = "state"
 _HEADER = struct.Struct(">QII")
 _CHECKSUM = struct.Struct(">I")
 _OVERHEAD_BYTES = _HEADER.size + _CHECKSUM.size
+_FILE_BYTES_MAX = 256 * bounded.MIB  # far more than the state of the largest cluster
 _BLOCK_BYTES = 4096  # an interrupted write damages no other block
 
 
@@ -66,7 +68,7 @@ def read_state(directory: Path) -> PersistedState:
         path = path.with_name(first_format.STATE_FILE)
         read = partial(persisted_from_bytes, convert=first_format.convert_state)
     try:
-        data = path.read_bytes()
+        data = bounded.file_bytes(path, _FILE_BYTES_MAX)
     except FileNotFoundError:
         return PersistedState()
     except OSError as error:

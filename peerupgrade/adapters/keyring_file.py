@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeAlias
 
+from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
 from peerupgrade.secrecy import keep_secret
 from peerupgrade.texts import decode, entries
@@ -111,7 +112,9 @@ class KeyringFile:
         try:
             with self.path.open("rb") as file:
                 status = os.fstat(file.fileno())
-                data = file.read(_BYTES_MAX + 1)
+                data = bounded.whole(file, _BYTES_MAX)
+        except bounded.TooLargeError:
+            raise self._no_keyring() from None
         except OSError as error:
             raise self._error("cannot be read", error) from error
         mode = stat.S_IMODE(status.st_mode)
@@ -123,12 +126,15 @@ class KeyringFile:
                 hint=f"run chmod 600 {self.path}, and replace the keys if anyone has read them",
             )
         text = decode(data, "replace")
-        is_text = text.isascii() and bool(text) == bool(data)  # a mark alone is none
-        if len(data) > _BYTES_MAX or not is_text:
-            raise ConfigError(
-                f"{self.path} is not a keyring", hint="create one with peerupgrade keyring add"
-            )
+        # Comments may be in any language and encoding. A byte order mark alone is no text.
+        if bool(text) != bool(data) or not all(line.isascii() for _, line in entries(text)):
+            raise self._no_keyring()
         return text
+
+    def _no_keyring(self) -> ConfigError:
+        return ConfigError(
+            f"{self.path} is not a keyring", hint="create one with peerupgrade keyring add"
+        )
 
     def _file_state(self) -> _FileState | None:
         try:

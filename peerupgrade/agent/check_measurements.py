@@ -98,7 +98,7 @@ async def _ask_prometheus(server: str, query: str) -> float:
         if data.result_type == "scalar":
             return float(data.result[1])
         found = [float(series["value"][1]) for series in data.result]
-    except (msgspec.MsgspecError, ValueError, TypeError, LookupError) as error:
+    except (msgspec.MsgspecError, ValueError, TypeError, LookupError, RecursionError) as error:
         raise UnavailableError("this is not the answer of a Prometheus server") from error
     if len(found) != 1:
         raise UnavailableError(

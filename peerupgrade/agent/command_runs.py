@@ -17,33 +17,31 @@ import asyncio
 import logging
 import os
 import shlex
-import tempfile
 from asyncio.subprocess import STDOUT, Process
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 from uuid import uuid4
 
+from peerupgrade import bounded
 from peerupgrade.agent.command_line import command_label, exit_words, split_command
+from peerupgrade.agent.command_output import OUTPUT_BYTES_MAX, CommandOutput
 from peerupgrade.agent.descendants import Descendants, StillRunningError
 from peerupgrade.agent.launch import start_program
 from peerupgrade.agent.program_output import Lines
 from peerupgrade.agent.working_directory import lost_directory
 from peerupgrade.errors import ConfigError
 from peerupgrade.secrecy import masked
-from peerupgrade.texts import decode
 
 log = logging.getLogger("peerupgrade")
 
 WRITABLE_HINT = "free disk space, or let this user write the directory"
-_ROOM = bytes(1 << 16)  # that the disk must have for the output of a program
-_OUTPUT_BYTES_MAX = 4096
-_CHUNK_BYTES = 65536
 _SHOWN_CHARS_MAX = 200
 _IDLE_POLL_S = 0.1
 _COPY_S = 0.3
+_TRIM_S = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,16 +92,24 @@ async def ask_program(
         answer: what it must print, such as "the version"; "": nothing.
 
     Raises:
-        ConfigError: it cannot be run, failed, timed out, or printed no answer.
+        ConfigError: it cannot be run, failed, timed out, or printed no answer or an endless one.
     """
     where, descendants = command_label(setting, command), Descendants(uuid4().hex)
     argv = split_command(where, command)
-    with _output_file() as output, _output_file() as errors:
+    with closing(CommandOutput()) as output, closing(CommandOutput()) as errors:
         process = await start_program(
-            where, argv, descendants, stdout=output, stderr=errors, variables=variables or {}
+            where,
+            argv,
+            descendants,
+            stdout=output.file,
+            stderr=errors.file,
+            variables=variables or {},
         )
-        status = await _until_end(where, process, descendants, timeout_s)
-        text, complaint = _tail(output), _tail(errors)
+        async with _trimmed(output, errors):
+            status = await _until_end(
+                where, process, descendants, timeout_s, answer=output if answer else None
+            )
+        text, complaint = output.tail(), errors.tail()
         Ran(status, complaint or text).check(where)
         if answer and not text:
             hint = f"it must print {answer}"
@@ -158,9 +164,9 @@ class StepPrograms:
         where, descendants = command_label(setting, command), Descendants(uuid4().hex)
         argv = split_command(where, command)
         await self._end_earlier()
-        with self._recorded(where, descendants.name) as note, _output_file() as output:
+        with self._recorded(where, descendants.name) as note, closing(CommandOutput()) as output:
             process = await start_program(
-                where, argv, descendants, stdout=output, stderr=STDOUT, variables=variables
+                where, argv, descendants, stdout=output.file, stderr=STDOUT, variables=variables
             )
             if leaves_program:
                 try:
@@ -168,18 +174,20 @@ class StepPrograms:
                 except ConfigError:
                     await descendants.end()
                     raise
-            async with _copied(output, setting):
+            async with _trimmed(output), _copied(output, setting):
                 status = await _until_end(
                     where, process, descendants, timeout_s, waits=not leaves_program
                 )
-            left = [one.pid for one in await descendants.alive() if _writes_to(one.pid, output)]
+            left = [
+                one.pid for one in await descendants.alive() if _writes_to(one.pid, output.file)
+            ]
             if left:
                 log.warning(
                     "%s left process %d running, whose output fills the disk in a deleted file:"
                     " redirect it, for example with >>/var/log/myapp.log 2>&1",
                     *(where, left[0]),
                 )
-            return Ran(status, _tail(output))
+            return Ran(status, output.tail())
 
     @contextmanager
     def _recorded(self, where: str, name: str) -> Iterator[Callable[[str], object]]:
@@ -225,7 +233,7 @@ class StepPrograms:
         """End the processes of earlier steps, so that no step starts while they run (R34)."""
         for record in () if self._directory is None else tuple(self._directory.iterdir()):
             if record.name not in self._running:
-                session = record.read_text("ascii")
+                session = bounded.file_text(record)
                 await Descendants(record.name).end(session=int(session) if session else None)
                 record.unlink(missing_ok=True)
 
@@ -233,22 +241,38 @@ class StepPrograms:
 STEP_PROGRAMS = StepPrograms()
 
 
-def _output_file() -> IO[bytes]:
-    """Return a file for the output of a program.
+@asynccontextmanager
+async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
+    """Keep the output of a running command from filling the disk or the memory."""
 
-    It is in memory if the temporary directory is full or gone: a program that prints a line would
-    fail otherwise, and a healthy one would count as unhealthy.
-    """
-    with suppress(OSError), ExitStack() as stack:
-        file = stack.enter_context(tempfile.TemporaryFile(buffering=0))
-        if file.write(_ROOM) == len(_ROOM):
-            file.seek(0)
-            file.truncate()
-            stack.pop_all()
-            return file
-    if not hasattr(os, "memfd_create"):
-        return tempfile.TemporaryFile()
-    return os.fdopen(os.memfd_create("output"), "w+b")
+    async def trim() -> None:
+        while True:
+            await asyncio.sleep(_TRIM_S)
+            for output in outputs:
+                output.trim()
+
+    trimming = asyncio.create_task(trim())
+    try:
+        yield
+    finally:
+        trimming.cancel()
+
+
+async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:
+    """Wait for the exit status, unless the command prints too much for an answer."""
+    if answer is None:
+        return await process.wait()
+    while True:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_TRIM_S):
+                await process.wait()
+        if answer.size_bytes > OUTPUT_BYTES_MAX:
+            raise ConfigError(
+                f"{where} printed more than {OUTPUT_BYTES_MAX:,} bytes",
+                hint="let it print only its answer",
+            )
+        if process.returncode is not None:
+            return process.returncode
 
 
 async def _until_end(
@@ -258,11 +282,12 @@ async def _until_end(
     timeout_s: float | None,
     *,
     waits: bool = False,
+    answer: CommandOutput | None = None,
 ) -> int:
     """Wait for the exit status. If it is not 0, all descendants are ended."""
     try:
         async with asyncio.timeout(timeout_s) as limit:
-            status = await process.wait()
+            status = await _exit_status(where, process, answer)
             if status == 0:
                 if waits:
                     await descendants.gone(process.pid)
@@ -281,24 +306,21 @@ async def _until_end(
 
 
 @asynccontextmanager
-async def _copied(output: IO[bytes], source: str) -> AsyncIterator[None]:
+async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
     """Add the output of a running step to the log, line by line."""
     lines = Lines(source)
 
-    def copy_new(position: int) -> int:
-        while data := os.pread(output.fileno(), _CHUNK_BYTES, position):
-            lines.add(data)
-            position += len(data)
-        return position
+    async def copy_new() -> None:
+        if data := output.take_new():
+            await asyncio.to_thread(lines.add, data)
 
     async def copy() -> None:
-        position = 0
         while not ended.is_set():
-            position = await asyncio.to_thread(copy_new, position)
+            await copy_new()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_COPY_S):
                     await ended.wait()
-        copy_new(position)
+        await copy_new()
         lines.end()
 
     ended = asyncio.Event()
@@ -317,12 +339,3 @@ def _writes_to(pid: int, file: IO[bytes]) -> bool:
             if os.path.samestat(os.fstat(file.fileno()), Path(f"/proc/{pid}/fd/{fd}").stat()):
                 return True
     return False
-
-
-def _tail(file: IO[bytes]) -> str:
-    size_bytes = file.seek(0, os.SEEK_END)
-    file.seek(max(0, size_bytes - _OUTPUT_BYTES_MAX))
-    text = decode(file.read(), "replace")
-    if size_bytes > _OUTPUT_BYTES_MAX:  # the first word may be half a secret
-        text = text.partition("\n" if "\n" in text else " ")[2]
-    return masked(text.strip())

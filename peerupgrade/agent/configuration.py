@@ -48,6 +48,14 @@ DECLARED = {
         key=lambda declared: _GROUPS.index(declared.group),
     )
 }
+# Settings whose names can also be labels. A misplaced secret would be published as a label, and a
+# misplaced command would run at the wrong time.
+_HARMLESS = frozenset(
+    name
+    for name, one in DECLARED.items()
+    if not (one.secret or one.hidden or name == "run")
+    and not name.endswith(("_command", "_commands", "_file"))
+)
 # Variables that are not settings: other commands read them, or programs receive them.
 _OTHER_VARIABLES = frozenset(
     f"PEERUPGRADE_{name}"
@@ -105,10 +113,10 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
         ConfigError: a source cannot be read, or gives an unknown setting or a wrong value.
     """
     chosen: dict[str, Any] = {}
-    for source in (_from_file(file), _from_environment(), _from_options(options)):
-        for names in _alternatives():
-            _override(chosen, source, names)
-        chosen |= source
+    for source in (_from_file(file), _from_environment()):
+        _merge(chosen, source)
+    _turn_off(chosen, [name for name, value in options.items() if _is_turned_off(name, value)])
+    _merge(chosen, _from_options(options))
     for name in ("store", "token"):
         path = chosen.get(f"{name}_file")
         if path:
@@ -119,6 +127,33 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
             **{name: value for name, value in chosen.items() if name in agent_settings.DECLARED}
         ),
     )
+
+
+def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
+    for names in _alternatives():
+        _override(chosen, source, names)
+    chosen |= source
+
+
+def _is_empty(name: str, option: Any) -> bool:
+    """Check for an empty option, unless the setting has its own meaning for an empty value."""
+    return not DECLARED[name].is_given("".join(option) if isinstance(option, tuple) else option)
+
+
+def _is_turned_off(name: str, option: Any) -> bool:
+    """Check for an empty option of a setting that can be empty, unlike `name` or `cluster`."""
+    return _is_empty(name, option) and DECLARED[name].default in ("", (), {})
+
+
+def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
+    """Apply empty options. Each says what it overrides, since it may be an unset shell variable."""
+    for name in names:
+        for overridden in (name, f"{name}_file"):
+            if chosen.pop(overridden, None):
+                texts.warn_once(
+                    f"{_option_name(name)} is empty, which turns off {overridden} of the file or"
+                    " the environment"
+                )
 
 
 def _alternatives() -> Iterator[tuple[str, ...]]:
@@ -148,7 +183,7 @@ def _from_file(file: str | None) -> dict[str, Any]:
     if not asked and not path.exists():
         return {}
     known = [*DECLARED, *OLD_SETTINGS]
-    found = read_toml(path, known, in_tables=CheckSettings.__struct_fields__)
+    found = read_toml(path, known, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
     _warn(rename_settings(found))
     if isinstance(found.get("steps"), dict):
         found["steps"] = _step_words(found["steps"], f"steps in {path}")
@@ -196,16 +231,21 @@ def _from_environment() -> dict[str, Any]:
 def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
     found = {}
     for name, value in options.items():
-        if not DECLARED[name].is_given(value):
+        if _is_empty(name, value):
             continue
-        option = f"--{name.replace('_', '-')}"
+        option = _option_name(name)
         kind, given = get_origin(DECLARED[name].plain), value
-        if kind in (tuple, Mapping) and not name.endswith("_commands"):
-            given = tuple(item for word in value for item in texts.split_at_commas(word))
+        if _has_items(name):
+            given = tuple(item for word in value for item in texts.option_items(word))
         if kind is Mapping:
             given = _pairs(given, option)
         found[name] = _checked(DECLARED[name], given, option)
     return found
+
+
+def _has_items(name: str) -> bool:
+    """Check whether commas separate the items of a setting; in a command they do not."""
+    return get_origin(DECLARED[name].plain) in (tuple, Mapping) and not name.endswith("_commands")
 
 
 def _pairs(words: Iterable[str], where: str) -> dict[str, str]:
@@ -238,7 +278,7 @@ def _warn(texts: Iterable[str]) -> None:
 
 
 def warnings(options: Mapping[str, Any]) -> Iterator[str]:
-    """Warn about variables that mean something else than they seem, and about visible passwords."""
+    """Warn about values that may not mean what they seem to, and about visible passwords."""
     known = {variable_name(name): one for name, one in DECLARED.items() if not one.is_table}
     for variable in sorted(os.environ.keys() & known):
         value = texts.variable(variable)
@@ -246,6 +286,13 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
             yield f"{variable} is empty and counts as not given"
         elif value != os.environ[variable].strip():
             yield f"{variable} has quotes around its value, which are ignored"
+        if _has_items(known[variable].name):
+            yield from texts.readings(variable, texts.unquoted_words(value))
+    for name, given in options.items():
+        if _is_empty(name, given) and not _is_turned_off(name, given):
+            yield f"{_option_name(name)} cannot be empty, so it counts as not given"
+        elif _has_items(name):
+            yield from texts.readings(_option_name(name), given)
     others = _OTHER_VARIABLES | set(map(variable_name, OLD_SETTINGS))
     for variable in sorted(os.environ.keys() - known - others):
         if _OURS.match(variable) and not _OF_KUBERNETES.search(variable):
@@ -256,9 +303,13 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
         given = options.get(name, ())
         if any(map(_PASSWORD.search, (given,) if isinstance(given, str) else given)):
             yield (
-                f"the password in --{name.replace('_', '-')} is visible to every user of this"
+                f"the password in {_option_name(name)} is visible to every user of this"
                 f" machine: give it as {variable_name(name)} instead"
             )
+
+
+def _option_name(setting: str) -> str:
+    return f"--{setting.replace('_', '-')}"
 
 
 def variable_name(setting: str) -> str:

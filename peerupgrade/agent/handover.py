@@ -16,7 +16,7 @@ import os
 import signal
 import stat
 import sys
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
@@ -27,6 +27,7 @@ from typing import NoReturn
 import msgspec
 import psutil
 
+from peerupgrade import bounded
 from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.agent.command_line import UNKNOWN_STATUS, exit_words
 from peerupgrade.agent.descendants import VARIABLE, Descendants
@@ -121,7 +122,14 @@ async def check_next_agent(handover: Handover) -> bool:
     )
     try:
         async with asyncio.timeout(_CHECK_S):
-            output, _ = await checking.communicate()
+            assert checking.stdout is not None
+            parts = _parts(checking.stdout)
+            output = await bounded.joined(parts, bounded.FILE_BYTES_MAX)
+            await checking.wait()
+    except bounded.TooLargeError as error:
+        with suppress(ProcessLookupError):
+            checking.kill()
+        raise ConfigError(f"cannot read the output of the check: {error.strerror}") from None
     except TimeoutError:
         checking.kill()
         raise ConfigError(f"the check took longer than {_CHECK_S:g} s") from None
@@ -130,6 +138,11 @@ async def check_next_agent(handover: Handover) -> bool:
         how = exit_words(checking.returncode, "failed")
         raise ConfigError(f"the check {how}", hint=printed[-1] if printed else "it printed nothing")
     return CHECKED.encode() in output
+
+
+async def _parts(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
+    while part := await reader.read(bounded.MIB):
+        yield part
 
 
 def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoReturn:
@@ -263,7 +276,7 @@ def write_left_running(record: Path, pid: int, command: str, versions: tuple[str
 def read_left_running(record: Path) -> LeftRunning | None:
     """Return the program that a file describes, if it still runs."""
     with suppress(OSError, msgspec.DecodeError, psutil.NoSuchProcess):
-        left = msgspec.json.decode(record.read_bytes(), type=LeftRunning)
+        left = msgspec.json.decode(bounded.file_bytes(record), type=LeftRunning)
         process = psutil.Process(left.pid)
         if process.create_time() == left.created_s and process.status() != psutil.STATUS_ZOMBIE:
             return left

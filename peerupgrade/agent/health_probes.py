@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from peerupgrade import bounded
 from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.agent.command_line import command_label
 from peerupgrade.agent.command_runs import ask_program
@@ -21,6 +22,7 @@ from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.program.health_checks import HealthCheck
+from peerupgrade.secrecy import masked
 from peerupgrade.settings import is_loopback, split_address
 from peerupgrade.texts import decode, plain
 
@@ -35,6 +37,7 @@ _PORTS = {"http": 80, "https": 443}
 _LISTENS = "0A"  # state of a socket in /proc/net/tcp
 _RETRY_S = 0.5  # between probes of a program that starts
 _ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
+_ERROR_BYTES_MAX, _ERROR_CHARS_MAX = 1 << 16, 300
 
 
 def health_checks(settings: AgentSettings) -> list[HealthCheck]:
@@ -150,8 +153,9 @@ async def check_url(
     Raises:
         UnavailableError: there was no answer in time, or an error status.
     """
-    async with _answer_of(url, timeout_s=timeout_s, connect=connect):
-        pass
+    async with _answer_of(url, timeout_s=timeout_s, connect=connect) as answer:
+        if answer.status not in _HEALTHY:
+            raise _refusal(url, answer)
 
 
 async def fetch(url: str, **parameters: str) -> str:
@@ -162,15 +166,27 @@ async def fetch(url: str, **parameters: str) -> str:
         ConfigError: the text is too long.
     """
     async with _answer_of(url, parameters) as answer:
-        text = bytearray()
-        async for part in answer.content.iter_any():
-            text += part
-            if len(text) > _ANSWER_BYTES_MAX:
-                raise ConfigError(
-                    f"{url} returned more than {_ANSWER_BYTES_MAX:,} bytes",
-                    hint="give a URL or a query with a shorter answer",
-                )
-    return decode(bytes(text), "replace")
+        parts = answer.content.iter_any()
+        if answer.status not in _HEALTHY:
+            raise _refusal(url, answer, await bounded.beginning(parts, _ERROR_BYTES_MAX))
+        try:
+            return decode(await bounded.joined(parts, _ANSWER_BYTES_MAX), "replace")
+        except bounded.TooLargeError:
+            raise ConfigError(
+                f"{url} returned more than {_ANSWER_BYTES_MAX:,} bytes",
+                hint="give a URL or a query with a shorter answer",
+            ) from None
+
+
+def _refusal(url: str, answer: ClientResponse, body: bytes = b"") -> UnavailableError:
+    """Describe an error status. Prometheus names the mistake of a query in the field `error`."""
+    said = ""
+    with suppress(ValueError, RecursionError):
+        found = msgspec.json.decode(body)
+        said = str(found.get("error") or "") if isinstance(found, dict) else ""
+    return UnavailableError(
+        f"{url} returned status {answer.status}", hint=masked(said)[:_ERROR_CHARS_MAX]
+    )
 
 
 @asynccontextmanager
@@ -190,8 +206,6 @@ async def _answer_of(
             aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
             session.get(url, params=parameters, allow_redirects=False) as answer,
         ):
-            if answer.status not in _HEALTHY:
-                raise UnavailableError(f"{url} returned status {answer.status}")
             yield answer
     except aiohttp.ClientConnectorCertificateError as error:
         why = getattr(error.certificate_error, "verify_message", error)
@@ -221,7 +235,7 @@ async def version_by(setting: str, command: str, timeout_s: float) -> str:
 def _version_in(text: str, where: str) -> str:
     """Read a version from plain text or from a JSON object with the key `version`."""
     version: object = plain(text)
-    with suppress(msgspec.DecodeError):
+    with suppress(msgspec.DecodeError, RecursionError):
         found = msgspec.json.decode(text)
         version = found.get("version") if isinstance(found, dict) else version
     if not isinstance(version, str) or not version or "\n" in version:

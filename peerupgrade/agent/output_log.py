@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from threading import Lock
 
+from peerupgrade import bounded
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.api.node_view import OutputLine
 from peerupgrade.secrecy import masked
@@ -37,8 +38,9 @@ class OutputLog:
         with self._lock:
             self._path = directory / _FILE
             for path in (_earlier(self._path), self._path):
-                with suppress(OSError):
-                    for line in path.read_text("utf-8", "replace").splitlines():
+                with suppress(OSError), path.open("rb") as file:
+                    end = bounded.file_end(file, bounded.FILE_BYTES_MAX)
+                    for line in end.decode(errors="replace").splitlines():
                         with suppress(ValueError):  # cut off by a full disk
                             self._lines.append(_line_of(line))
 

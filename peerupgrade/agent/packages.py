@@ -10,6 +10,7 @@ from importlib import invalidate_caches
 from importlib.metadata import Distribution, distributions
 from pathlib import Path
 
+from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
 
 _PYTHON = re.compile(r"^(?:python|version(?:_info)? *= *)(\d+\.\d+)", re.MULTILINE)
@@ -65,7 +66,7 @@ def packages_of(venv: Path) -> list[str]:
     }
     known = (venv / "bin" / "python").resolve().name
     with suppress(OSError):
-        known += "\n" + (venv / "pyvenv.cfg").read_text("utf-8")
+        known += "\n" + bounded.file_text(venv / "pyvenv.cfg")
     named = _PYTHON.search(known)
     own = found.get(f"python{named[1]}") if named is not None else None
     return list(found.values()) if own is None else [own]

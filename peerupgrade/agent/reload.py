@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
+from peerupgrade import bounded
 from peerupgrade.agent.configuration import DECLARED, Configuration
 from peerupgrade.runtime.connections import place_of
 
@@ -81,5 +81,5 @@ def _values(configuration: Configuration) -> dict[str, Any]:
     """Return all settings by name; for the file of tokens, also its content."""
     found = {name: configuration.value(name) for name in DECLARED}
     with suppress(OSError):  # reported when it is used
-        found["tokens"] = found["tokens"] and (found["tokens"], Path(found["tokens"]).read_bytes())
+        found["tokens"] = found["tokens"] and (found["tokens"], bounded.file_bytes(found["tokens"]))
     return found

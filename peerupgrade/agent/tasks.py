@@ -12,6 +12,7 @@ import asyncio
 import re
 from pathlib import Path
 
+from peerupgrade import bounded
 from peerupgrade.agent.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.steps import REPLACE, TurnSteps
@@ -76,7 +77,7 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
         if context.task in ("", RESTART):
             chosen = is_replaced if context.task else is_restarted
             return None if chosen is None else await call(chosen, context)
-        has_rebooted = begun.exists() and begun.read_text() != _boot_id()
+        has_rebooted = begun.exists() and bounded.file_text(begun) != _boot_id()
         return True if has_rebooted else None
 
     found = {**steps, "drain": (check_and_drain, is_drained)}

@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
+from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
 from peerupgrade.texts import variable
 
@@ -41,6 +42,7 @@ class ServerCertificate:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         try:
+            bounded.check_sizes(*self._paths())
             context.load_cert_chain(self._certificate, self._key)
             if self._client_ca:
                 context.load_verify_locations(self._client_ca)
@@ -89,6 +91,7 @@ def client_context(certificate: str = "", client_certificate: str = "") -> ssl.S
         ConfigError: a file cannot be read.
     """
     try:
+        bounded.check_sizes(certificate, client_certificate)
         context = ssl.create_default_context(cafile=certificate or None)
         if certificate:
             context.check_hostname = False

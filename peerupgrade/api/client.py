@@ -12,7 +12,7 @@ from urllib.parse import SplitResult, urlsplit
 import h11
 import msgspec
 
-from peerupgrade import errors
+from peerupgrade import bounded, errors
 from peerupgrade.api.certificates import client_context
 from peerupgrade.api.declare import JSON, Endpoint
 from peerupgrade.api.endpoints import Contract
@@ -25,6 +25,7 @@ R = TypeVar("R")
 _TIMEOUT_S = 10.0
 _SLOW_TIMEOUT_S = 310.0
 _SILENCE_MAX_S = 45.0  # three keep-alives of the stream
+_RESPONSE_BYTES_MAX = 64 * bounded.MIB  # far more than a list of 10,000 members
 _TOO_OLD = "the node runs an older peerupgrade without this operation: upgrade peerupgrade there"
 _NEWER_FIELD = "contains unknown field"  # this client sends no other fields than its release has
 
@@ -75,7 +76,7 @@ class Client(Contract):
             await self.live()  # otherwise a node that hangs would be noticed only after minutes
         silence_max_s = _SLOW_TIMEOUT_S if endpoint.is_slow else _TIMEOUT_S
         async with self._exchange(endpoint, request, silence_max_s) as (status, body):
-            self.received = b"".join([part async for part in body])
+            self.received = await bounded.joined(body, _RESPONSE_BYTES_MAX)
         if status >= 400 and not (status == 503 and endpoint.is_probe):
             raise self._error(status)
         if endpoint.media_type != JSON:
@@ -90,15 +91,12 @@ class Client(Contract):
         """
         async with self._exchange(endpoint, request, _SILENCE_MAX_S) as (status, body):
             if status >= 400:
-                self.received = b"".join([part async for part in body])
+                self.received = await bounded.joined(body, _RESPONSE_BYTES_MAX)
                 raise self._error(status)
-            rest = b""
-            async for part in body:
-                *lines, rest = (rest + part).split(b"\n")
-                for line in lines:
-                    if line.startswith(b"data: "):
-                        self.received = line.removeprefix(b"data: ")
-                        yield self._decode(endpoint.response)
+            async for line in bounded.lines(body, _RESPONSE_BYTES_MAX):
+                if line.startswith(b"data: "):
+                    self.received = line.removeprefix(b"data: ")
+                    yield self._decode(endpoint.response)
         raise errors.UnavailableError(f"the node at {self.url} ended the stream")
 
     @asynccontextmanager
@@ -125,6 +123,11 @@ class Client(Contract):
         try:
             async with exchange(url, head, body, silence_max_s, tls) as response:
                 yield response
+        except bounded.TooLargeError as error:
+            raise errors.UnavailableError(
+                f"cannot read the response of {self.url}: {error.strerror}",
+                hint="check that this is the address of a node, or ask for less",
+            ) from error
         except (OSError, h11.ProtocolError) as error:  # TimeoutError is an OSError
             raise self._unreachable(error) from error
 
@@ -158,7 +161,7 @@ class Client(Contract):
     def _decode(self, kind: type[R]) -> R:
         try:
             return msgspec.json.decode(self.received, type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise errors.UnavailableError(
                 f"{self.url} does not respond like a node", hint="check that this is its address"
             ) from error

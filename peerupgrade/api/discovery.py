@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 
+from peerupgrade import bounded
 from peerupgrade.core.model.names import natural_key
 from peerupgrade.errors import ConfigError
 
@@ -155,7 +156,7 @@ def _check(directory: Path) -> None:
 def _read(path: Path) -> Running | None:
     """Read a file; None if it is gone or invalid."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Running)
+        return msgspec.json.decode(bounded.file_bytes(path), type=Running)
     except (OSError, msgspec.MsgspecError):
         return None
 

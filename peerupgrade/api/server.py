@@ -133,7 +133,8 @@ def _signed(parameters: Any, token: str) -> Any:
     author = getattr(parameters, "by", "")
     if not author or not token:
         return parameters
-    return replace(parameters, by=f"{author} ({token})"[:TEXT_MAX])
+    signature = f" ({token[: TEXT_MAX // 2]})"
+    return replace(parameters, by=author[: TEXT_MAX - len(signature)] + signature)
 
 
 async def _send(

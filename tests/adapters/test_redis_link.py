@@ -186,11 +186,12 @@ class TestUrl:
             ("redis://a/zero", "has a database that is not a number"),
             ("redis://a/-1", "has a database that is not a number"),
             ("redis://a/1/2", "has too long a path"),
-            ("redis://a/1?db=1", "names the database twice"),
+            ("redis://a/1?db=2", "names the database twice"),
             ("redis://a?db=", "has a database that is not a number"),
-            ("redis://a?timeout=1", "has options of a client library after '?': timeout: remove"),
-            ("rediss://a?ssl_cert_reqs=none", "turns off the check of the server's certificate"),
-            ("redis://a?ssl_certfile=x", "options of a client library after '?': ssl_certfile"),
+            ("rediss://a?ssl_validate_ocsp=1", "cannot be applied: ssl_validate_ocsp: remove"),
+            ("rediss://a?ssl_cert_reqs=never", "has an unknown ssl_cert_reqs"),
+            ("rediss://a?ssl_min_version=1.3", "has an unknown ssl_min_version"),
+            ("redis://a?ssl_certfile=x", "ssl_certfile: remove them, or write rediss"),
             ("redis://a?hidden=1", "has unknown options after '?'"),
             ("redis://a?db=1&db=2", "has unknown options after '?'"),
             ("unix://", "has no absolute path"),
@@ -315,6 +316,29 @@ class TestClient:
             for wrong in (certificate, "missing"):
                 with pytest.raises(ConfigError, match="cannot use the certificates of rediss://"):
                     await link_to(f"{own}{wrong}").connect()
+
+    @pytest.mark.asyncio
+    async def test_checks_of_the_certificate_can_be_turned_off(self, tmp_path, caplog):
+        async def answer(reader, writer):
+            while (await reader.readline()).strip() not in (b"PING", b""):
+                pass
+            writer.write(b"+OK\r\n+PONG\r\n")
+
+        tls, certificate = own_authority(tmp_path)
+        async with answering(answer, ssl=tls) as port:
+            url = f"rediss://127.0.0.1:{port}?ssl_min_version=772&"
+            any_name = "ssl_check_hostname=false"
+            for options in ("ssl_cert_reqs=none", f"{any_name}&ssl_ca_certs={certificate}"):
+                async with connected(link_to(url + options)) as client:
+                    assert client._transport.get_extra_info("cipher")
+                assert f"{options.partition('&')[0]} accepts" in caplog.text
+            with pytest.raises(ConfigError, match="self-signed certificate"):
+                await link_to(url + any_name).connect()
+            await asyncio.sleep(0.1)  # the server closes those connections, too
+
+    def test_a_url_can_be_shared_with_redis_py(self):
+        options = "health_check_interval=30&client_name=web&socket_timeout=5&db=1&password=pw"
+        assert parse_store_url(f"redis://a/1?{options}") == parse_store_url("redis://:pw@a/1")
 
     def test_a_missing_certificate_of_the_client_is_named(self):
         error = ssl.SSLError(1, "x")

@@ -66,9 +66,49 @@ def test_a_label_may_have_the_name_of_a_setting(run, started, tmp_path):
 
 def test_commas_between_labels_make_two(run, started, monkeypatch):
     monkeypatch.setenv("PEERUPGRADE_LABELS", 'rack="a",upgrade=last')
-    assert run("node", *REQUIRED) == (0, "", "")
-    assert run("node", *REQUIRED, "--labels", "rack=a,upgrade=last") == (0, "", "")
+    said = "has a text with two readings, which is taken as 2 items (rack, upgrade)"
+    assert f"--labels {said}" in one_line(run("node", *REQUIRED, "--labels", "rack=a,upgrade=last"))
+    assert run("node", *REQUIRED)[0] == ExitCode.OK
     assert [one.settings.labels for one in started] == [{"rack": "a", "upgrade": "last"}] * 2
+    monkeypatch.setenv("PEERUPGRADE_LABELS", "rack=a,upgrade=last")
+    assert f"PEERUPGRADE_LABELS {said}" in one_line(run("node", *REQUIRED))
+
+
+def one_line(ran):
+    return " ".join(ran[2].split())
+
+
+def test_a_label_may_contain_commas(run, started):
+    assert "as one item (dn)" in one_line(run("node", *REQUIRED, "--labels", "dn=CN=a,OU=b"))
+    assert run("node", *REQUIRED, "--labels", 'note="a,b=c"') == (0, "", "")
+    assert [one.settings.labels for one in started] == [{"dn": "CN=a,OU=b"}, {"note": "a,b=c"}]
+
+
+@pytest.mark.parametrize(("table", "setting"), [("labels", "cluster"), ("label_commands", "zone")])
+def test_a_key_of_a_table_may_have_the_name_of_a_setting(tmp_path, caplog, table, setting):
+    file = tmp_path / "node.toml"
+    file.write_text(f'{setting} = "above"\n[{table}]\n{setting} = "below"')
+    found = read_configuration({}, str(file))
+    assert (found.value(setting), found.value(table)) == ("above", {setting: "below"})
+    assert not caplog.text
+    file.write_text(f'[{table}]\n{setting} = "below"')
+    assert read_configuration({}, str(file)).value(table) == {setting: "below"}
+    assert f"{setting} below [{table}], so it is read as a key of that table" in caplog.text
+
+
+def test_an_empty_option_turns_a_setting_off(tmp_path, caplog):
+    texts.warn_once.cache_clear()
+    file = tmp_path / "node.toml"
+    file.write_text(
+        'cluster = "shop"\ninstalled = "1.0"\non_acting_command = "x"\nstore_file = "missing"\n'
+        'labels = {a = "b"}'
+    )
+    options = dict.fromkeys(("cluster", "installed_command", "on_acting_command", "store"), "")
+    found = read_configuration({**options, "labels": ("",)}, str(file))
+    assert found.node == {"cluster": "shop", "installed": "1.0"}
+    assert found.agent == AgentSettings()
+    assert "--on-acting-command is empty, which turns off on_acting_command" in caplog.text
+    assert list(warnings(options)) == ["--cluster cannot be empty, so it counts as not given"]
 
 
 @pytest.mark.parametrize(
@@ -326,7 +366,6 @@ def test_an_empty_value_counts_only_if_it_has_a_meaning(run, values, tmp_path, m
     monkeypatch.setenv("PEERUPGRADE_CONFIG", "")
     expected = replace(given, node={**given.node, "listen": "", "gossip": ""})
     assert read_configuration({}, None) == expected
-    assert read_configuration(dict.fromkeys(values, ""), None) == expected
     assert "PEERUPGRADE_STORE is empty and counts as not given" in warnings({})
     assert not any("PEERUPGRADE_LISTEN " in warning for warning in warnings({}))
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
 from peerupgrade.texts import variable
 
@@ -131,24 +132,33 @@ def _examine(path: str) -> ServerBinary:
         ValueError: it is unusable; the text is the reason.
     """
     try:
-        done = subprocess.run(
-            [path, "--version"],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=_VERSION_TIMEOUT_S,
-            check=False,
-        )
+        printed = _print_version(path)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ValueError(f"does not run ({error})") from error
-    match = _VERSION_LINE.match(done.stdout)
+    match = _VERSION_LINE.match(printed)
     if match is None:
         raise ValueError("is not a Redis or Valkey server")
     version = tuple(int(part) for part in match[2].split("."))
     if version < OLDEST_SERVER:
         raise ValueError(f"is version {match[2]}, older than 6.2")
     return ServerBinary(path, match[1].lower(), version)
+
+
+def _print_version(path: str) -> str:
+    """Run a program with --version. Its pipe is read after its end, which limits the output."""
+    with subprocess.Popen(
+        [path, "--version"],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+    ) as process:
+        try:
+            process.wait(_VERSION_TIMEOUT_S)
+        finally:
+            process.kill()
+        assert process.stdout is not None
+        os.set_blocking(process.stdout.fileno(), False)  # a child of it may keep the pipe open
+        return bounded.whole(process.stdout).decode(errors="replace")
 
 
 def _in_brackets(reasons: Sequence[str]) -> str:

@@ -30,6 +30,7 @@ from types import TracebackType
 from typing import Self
 from urllib.parse import quote
 
+from peerupgrade import bounded
 from peerupgrade.adapters.embedded.address import Address, choose_address, quoted
 from peerupgrade.adapters.embedded.binary import HOW_TO_GET_A_SERVER, ServerBinary, find_server
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
@@ -342,7 +343,7 @@ def _size(path: Path) -> int:
 
 def _tail(path: Path, start: int) -> str:
     with path.open("rb") as log:
-        log.seek(start)
-        lines = log.read().decode(errors="replace").splitlines()
+        end = bounded.file_end(log, min(max(0, _size(path) - start), bounded.MIB))
+    lines = end.decode(errors="replace").splitlines()
     told = [_LOG_PREFIX.sub("", line) for line in lines if not _LOG_NOISE.search(line)]
     return "\n".join([line for line in told if line.strip()][-_LOG_TAIL_LINES:])

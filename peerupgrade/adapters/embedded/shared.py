@@ -25,6 +25,7 @@ from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from peerupgrade import bounded
 from peerupgrade.adapters.embedded.directory import make_private, try_lock
 from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
 from peerupgrade.errors import ConfigError
@@ -48,7 +49,7 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
             while not try_lock(users_fd, fcntl.LOCK_SH):  # noqa: ASYNC110 - a keeper is ending
                 await asyncio.sleep(_POLL_S)
             await asyncio.to_thread(_ensure_running, directory)
-            url = (directory / "url").read_text()
+            url = bounded.file_text(directory / "url")
         except OSError as error:
             raise ConfigError(
                 f"{error.filename or directory} cannot be used ({error.strerror})",
@@ -118,7 +119,7 @@ def _keep(directory: Path, starting_fd: int) -> None:
     if os.fork():
         os._exit(0)
     url_path = directory / "url"
-    known = urlsplit(url_path.read_text() if url_path.exists() else "")
+    known = urlsplit(bounded.file_text(url_path) if url_path.exists() else "")
     # Nodes that still run know its password and port.
     server = EmbeddedServer(directory, password=known.password, port=known.port or 0)
     try:

@@ -7,6 +7,7 @@ import socket
 import ssl
 from typing import TypeVar
 
+from peerupgrade import bounded
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.errors import ConfigError
@@ -68,13 +69,22 @@ def _tls_of(url: StoreUrl) -> ssl.SSLContext:
         ConfigError: a file that the URL names cannot be used.
     """
     try:
-        tls = ssl.create_default_context(cafile=url.ca_file or None)
+        bounded.check_sizes(url.ca_file, url.certificate_file, url.key_file)
+        tls = ssl.create_default_context(cafile=url.ca_file or None, capath=url.ca_path or None)
+        tls.check_hostname = url.checks_name
+        if not url.checks_certificate:
+            tls.verify_mode = ssl.CERT_NONE
+        tls.minimum_version = max(tls.minimum_version, url.tls_version_min or tls.minimum_version)
+        if url.ciphers:
+            tls.set_ciphers(url.ciphers)
         if url.certificate_file:  # with an empty passphrase, because nobody could enter one
             tls.load_cert_chain(url.certificate_file, url.key_file or None, password="")
     except OSError as error:
-        names = ", ".join(filter(None, (url.ca_file, url.certificate_file, url.key_file)))
+        names = ", ".join(
+            filter(None, (url.ca_file, url.certificate_file, url.key_file, url.ciphers))
+        )
         raise ConfigError(
-            f"cannot use the certificates of {url} ({error.strerror})",
+            f"cannot use the certificates of {url} ({error.strerror or error})",
             hint=f"check {names}: PEM files that this user can read, without a passphrase",
         ) from error
     return tls

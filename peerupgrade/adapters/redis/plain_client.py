@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from typing import Any
 
 from redis.asyncio import Redis
 from redis.asyncio.retry import Retry
@@ -29,6 +30,8 @@ async def open_client(link: RedisLink) -> AsyncIterator[Redis]:
         ReplyError: the server refused a command.
     """
     url, address = link.url, await link.find_primary()
+    # Older releases of redis-py do not have this argument.
+    authorities: dict[str, Any] = {"ssl_ca_path": url.ca_path} if url.ca_path else {}
     client = Redis(
         host=address[0] if address else "",
         port=address[1] if address else 0,
@@ -37,6 +40,11 @@ async def open_client(link: RedisLink) -> AsyncIterator[Redis]:
         ssl_ca_certs=url.ca_file or None,
         ssl_certfile=url.certificate_file or None,
         ssl_keyfile=url.key_file or None,
+        ssl_cert_reqs="required" if url.checks_certificate else "none",
+        ssl_check_hostname=url.checks_name,
+        ssl_min_version=url.tls_version_min,
+        ssl_ciphers=url.ciphers or None,
+        **authorities,
         username=url.username or None,
         password=url.password or None,
         db=url.db,

@@ -6,10 +6,12 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
+from ssl import TLSVersion
 from typing import Literal
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from peerupgrade.errors import ConfigError
+from peerupgrade.texts import warn_once
 
 Kind = Literal["tcp", "unix", "sentinel", "cluster"]
 Address = tuple[str, int]
@@ -29,12 +31,19 @@ _OPTIONS: Mapping[Kind, tuple[str, ...]] = {
     "sentinel": ("sentinel_username", "sentinel_password"),
     "cluster": (),
 }
-_TLS_OPTIONS = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile", "ssl_cert_reqs")
-# Other options of redis-py. No other names are shown: they may be a part of a password.
-_CLIENT_OPTION = re.compile(
-    r"ssl_[a-z_]+|socket_[a-z_]+|protocol|timeout|max_connections|decode_responses"
-    r"|health_check_interval|retry_on_timeout"
+_TLS_OPTIONS = (
+    *("ssl_ca_certs", "ssl_ca_path", "ssl_certfile", "ssl_keyfile"),
+    *("ssl_cert_reqs", "ssl_check_hostname", "ssl_min_version", "ssl_ciphers"),
 )
+# These tune redis-py in a program that shares the URL. A node has its own limits and retries.
+_IGNORED_OPTION = re.compile(
+    r"socket_[a-z_]+|retry_on_(timeout|error)|encoding(_errors)?|lib_(name|version)|protocol"
+    r"|timeout|max_connections|(decode|legacy)_responses|health_check_interval|client_name"
+)
+# Ignoring these could weaken the connection. No other names are shown: they may be a part of a
+# password.
+_OTHER_TLS_OPTION = re.compile(r"ssl(_[a-z_]+)?")
+_FALSE = ("0", "f", "false", "n", "no")  # as in redis-py
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+(?:%[\w.%-]+)?)\]|([^:\[\]${}]+))(?::([0-9]{1,5}))?")
 _PORT = 6379
 _SENTINEL_PORT = 26379
@@ -57,6 +66,11 @@ class StoreUrl:
     ca_file: str = ""
     certificate_file: str = ""
     key_file: str = ""
+    ca_path: str = ""
+    checks_certificate: bool = True
+    checks_name: bool = True
+    tls_version_min: TLSVersion | None = None
+    ciphers: str = ""
 
     @property
     def redacted(self) -> str:
@@ -93,7 +107,7 @@ def parse_store_url(url: str) -> StoreUrl:
     `unix://[:password@]/path[?db=0]`, `redis+sentinel://[:password@]host[:port],.../service[/db]`
     and `redis+cluster://host[:port],...[/db]`; with TLS, they start with `rediss`. Sentinels with a
     password of their own need `?sentinel_password=...`, and perhaps `&sentinel_username=...`.
-    The files for TLS are named as in redis-py: `ssl_ca_certs`, `ssl_certfile` and `ssl_keyfile`.
+    The options for TLS are those of redis-py, and options that only tune redis-py are ignored.
     `valkey` can stand for `redis`.
 
     Raises:
@@ -120,11 +134,8 @@ def parse_store_url(url: str) -> StoreUrl:
     base = StoreUrl(
         kind,
         tls,
-        username=username,
-        password=password,
-        ca_file=options.get("ssl_ca_certs", ""),
-        certificate_file=options.get("ssl_certfile", ""),
-        key_file=options.get("ssl_keyfile", ""),
+        username=username or options.get("username", ""),
+        password=password or options.get("password", ""),
     )
     option_db = _db(scheme, options["db"]) if "db" in options else None
     if kind == "unix":
@@ -132,15 +143,51 @@ def parse_store_url(url: str) -> StoreUrl:
             raise _bad(scheme, "has no absolute path", "write unix:///path/of/the.sock")
         return replace(base, path=unquote(parts.path), db=option_db or 0)
     service, path_db = _service_and_db(scheme, kind, parts.path)
-    if None not in (option_db, path_db):
+    if None not in (option_db, path_db) and option_db != path_db:
         raise _bad(scheme, "names the database twice", "remove /db or ?db=")
-    return replace(
+    found = replace(
         base,
         hosts=_hosts(scheme, kind, hosts),
         service=service,
         db=option_db or path_db or 0,
         sentinel_username=options.get("sentinel_username", ""),
         sentinel_password=options.get("sentinel_password", ""),
+    )
+    return _with_tls(scheme, found, options) if tls else found
+
+
+def _with_tls(scheme: str, url: StoreUrl, options: Mapping[str, str]) -> StoreUrl:
+    """Add the options for TLS, and warn if they turn off a check."""
+    demand = (options.get("ssl_cert_reqs") or "required").lower()
+    if not demand.endswith(("required", "optional", "none")):  # a client treats two of them alike
+        raise _bad(scheme, "has an unknown ssl_cert_reqs", "write required or none")
+    try:
+        lowest = options.get("ssl_min_version")
+        version = TLSVersion(int(lowest)) if lowest else None
+    except ValueError:
+        raise _bad(scheme, "has an unknown ssl_min_version", "write 772 for TLS 1.3") from None
+    checks = not demand.endswith("none")
+    checks_name = checks and options.get("ssl_check_hostname", "").lower() not in _FALSE
+    if not checks:
+        warn_once(
+            f"ssl_cert_reqs=none accepts any certificate for {url}, so someone on the network could"
+            " pose as that server. If you can, name its certificate with ssl_ca_certs=FILE instead"
+        )
+    elif not checks_name:
+        warn_once(
+            f"ssl_check_hostname=false accepts a certificate for any name for {url}, so anyone with"
+            " a certificate of a trusted authority could pose as that server"
+        )
+    return replace(
+        url,
+        ca_file=options.get("ssl_ca_certs", ""),
+        ca_path=options.get("ssl_ca_path", ""),
+        certificate_file=options.get("ssl_certfile", ""),
+        key_file=options.get("ssl_keyfile", ""),
+        checks_certificate=checks,
+        checks_name=checks_name,
+        tls_version_min=version,
+        ciphers=options.get("ssl_ciphers", ""),
     )
 
 
@@ -162,16 +209,15 @@ def _credentials(scheme: str, userinfo: str) -> tuple[str, str]:
 def _options(scheme: str, allowed: tuple[str, ...], parts: SplitResult) -> dict[str, str]:
     """Read the options behind the path; a '+' in them is no blank, unlike in forms."""
     given = [one.partition("=") for one in parts.query.split("&") if one]
+    given = [one for one in given if not _IGNORED_OPTION.fullmatch(one[0])]
     found = {name: unquote(value) for name, _, value in given}
-    others = found.keys() - set(allowed)
-    foreign = sorted(name for name in others if _CLIENT_OPTION.fullmatch(name))
-    if foreign:
-        what = f"has options of a client library after '?': {', '.join(foreign)}"
-        raise _bad(scheme, what, "remove them")
-    if not found.get("ssl_cert_reqs", "required").lower().endswith("required"):
-        what = "turns off the check of the server's certificate with ssl_cert_reqs"
-        raise _bad(scheme, what, "name your own authority's with ssl_ca_certs=FILE instead")
-    if len(found) < len(given) or not found.keys() <= set(allowed):
+    others = found.keys() - {*allowed, "username", "password"}
+    of_tls = sorted(name for name in others if _OTHER_TLS_OPTION.fullmatch(name))
+    if of_tls:
+        what = f"has options for TLS that cannot be applied: {', '.join(of_tls)}"
+        has_tls = _SCHEMES[scheme][1]
+        raise _bad(scheme, what, "remove them" if has_tls else "remove them, or write rediss")
+    if len(found) < len(given) or others:
         allowed = tuple(name for name in allowed if name not in _TLS_OPTIONS) or allowed
         only = f"use only {' and '.join(allowed)}" if allowed else "remove them"
         raise _bad(

@@ -12,6 +12,7 @@ import os
 import shutil
 from pathlib import Path
 
+from peerupgrade import bounded
 from peerupgrade.agent.command_runs import WRITABLE_HINT
 from peerupgrade.errors import ConfigError
 
@@ -38,9 +39,9 @@ class EnvironmentCopy:
                 may use the environment, too. None: the installation did not finish.
         """
         label, left = self._copy / "package", self._copy / "left"
-        if not label.exists() or label.read_text(encoding="utf-8") != package:
+        if not label.exists() or bounded.file_text(label) != package:
             return False
-        return since is None or (left.exists() and left.read_text(encoding="utf-8") == since)
+        return since is None or (left.exists() and bounded.file_text(left) == since)
 
     def installed(self, packages: str) -> None:
         """Note what the installation has left in the environment."""

@@ -22,6 +22,7 @@ from zipfile import ZipFile
 
 from packaging.utils import canonicalize_version
 
+from peerupgrade import bounded
 from peerupgrade.agent.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.packages import installed_packages, package_version, packages_of
 from peerupgrade.agent.steps import check_options
@@ -64,7 +65,7 @@ class Pip:
         """
         await self._restore()
         if self._marker.exists():
-            return self._marker.read_text(encoding="utf-8")
+            return bounded.file_text(self._marker)
         version = self._version()
         if version is None:
             raise ConfigError(
@@ -132,7 +133,7 @@ class Pip:
         if not self._marker.exists() or self._pip.locked():
             return
         async with self._pip:
-            previous = self._marker.read_text(encoding="utf-8")
+            previous = bounded.file_text(self._marker)
             if self._copy.has(f"{self._package}=={previous}"):
                 log.warning("pip did not finish in %s: %s is restored", self._venv, previous)
                 await asyncio.to_thread(self._copy.restore)

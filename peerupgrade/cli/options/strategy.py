@@ -94,6 +94,8 @@ UNCHANGED = ChangedStrategy()
 
 def _from_file(path: Path) -> dict[str, Any]:
     found = read_toml(path, OPTIONS)
+    if not found:
+        print_message(f"warning: the strategy {path} is empty, so it sets no option")
     try:
         parse_options(found)
     except ConfigError as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import getpass
-import json
 import os
 import pwd
 import re
@@ -83,6 +82,8 @@ def init(
         for setting, value in given.items()
     }
     for setting, value in answers.items():
+        if value != value.encode(errors="replace").decode():
+            raise ConfigError(f"{setting} is not valid text", hint="give it in UTF-8")
         check(setting, value, DECLARED[setting].kind)
     directory.mkdir(parents=True, exist_ok=True)
     user = _user(runs_program=bool(answers["run"]))
@@ -111,8 +112,14 @@ def _toml(values: dict[str, Any]) -> str:
     lines = ["# Settings of this node. `peerupgrade settings` prints all others."]
     for setting, value in values.items():
         lines += ["", *(f"# {line}" for line in wrap(DECLARED[setting].description, 96))]
-        lines.append(f"{'' if value else '#'}{setting} = {json.dumps(value)}")
+        lines.append(f"{'' if value else '#'}{setting} = {_toml_text(value)}")
     return "\n".join((*lines, *_TABLES))
+
+
+def _toml_text(text: str) -> str:
+    """Quote a text for TOML. JSON would not do: it escapes an emoji as two halves."""
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return '"' + "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped) + '"'
 
 
 def _user(*, runs_program: bool) -> str:
@@ -180,5 +187,5 @@ def _service_problems(user: str, needed: list[Path]) -> Iterator[str]:
 
 def _write(path: Path, text: str) -> None:
     """Create a file that only this user can read: the URL of a store can have a password."""
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(text)
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(text.encode(errors="surrogateescape"))  # a path in the unit may be any bytes
