@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
@@ -285,8 +286,12 @@ class Collection:
                 raise DataError(f"unexpected reply of the store: {reply!r}", hint="report this bug")
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
-        sizes = {put.key: len(put.payload) for put in wire if isinstance(put, Put)}
-        total = sum(sizes.values())
+        sizes = Counter[str]()
+        for one in wire:  # keys are sent, too, and a batch may write the same key many times
+            sizes[one.key] += len(one.key.encode()) + len(
+                one.payload if isinstance(one, Put) else b""
+            )
+        total = sizes.total()
         if total > _BYTES_MAX:
             largest = max(sizes, key=sizes.__getitem__)
             raise DataError(
@@ -302,6 +307,23 @@ class Collection:
         if what and what not in self._warned:
             self._warned.add(what)
             log.warning("record %r of %r: %s", change.key, self.name, what)
+            if not (self._access.keeps_types() or self.formats.is_plain):
+                self._warn_of_types("Once the last node has a peerupgrade with protocol level 3")
+
+    def announce_types(self) -> None:
+        """Log that values keep their types from now on, unless the collection is plain."""
+        if not self.formats.is_plain:
+            self._warn_of_types(
+                "Every node now has a peerupgrade with protocol level 3. From now on"
+            )
+
+    def _warn_of_types(self, when: str) -> None:
+        log.warning(
+            "%s, dates, decimals and tuples that are written to %r are read back with their types,"
+            " not as strings and lists. To keep plain values, for example for json.dumps, write"
+            " node.collection(%r, plain=True)",
+            *(when, self.name, self.name),
+        )
 
     # --- requests ---------------------------------------------------------------------------------
 

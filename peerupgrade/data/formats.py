@@ -42,7 +42,11 @@ class Format:
 
 
 class Formats:
-    """Registered formats of one collection, oldest first."""
+    """Registered formats of one collection, oldest first.
+
+    Attributes:
+        is_plain: Values are written and read without their types, at every protocol level.
+    """
 
     def __init__(
         self,
@@ -51,6 +55,7 @@ class Formats:
         keeps_types: Callable[[], bool] = lambda: True,
     ) -> None:
         self.collection = collection
+        self.is_plain = False
         self._parse = parse
         self._keeps_types = keeps_types
         self._formats: list[Format] = []
@@ -206,7 +211,10 @@ class Formats:
     def _decode(self, record: StoredRecord, end: int) -> Any:
         begin = self._index(record.format)
         try:
-            value = self._formats[begin].decode(types.decode(record.payload))
+            value = types.decode(record.payload)
+            if self.is_plain:  # the record may be older than that choice
+                value = types.plain(value)
+            value = self._formats[begin].decode(value)
         except msgspec.MsgspecError as error:
             raise DataError(
                 f"a record of {self.collection!r} is not valid msgpack ({error})",
@@ -221,7 +229,8 @@ class Formats:
         """Encode a value of a format. The application's own codecs get plain values, as ever."""
         one = self._formats[place]
         is_own = one.encode is not _unchanged or one.decode is not _unchanged
-        return types.encode(one.encode(value), keeps_types=self._keeps_types() and not is_own)
+        keeps_types = self._keeps_types() and not (is_own or self.is_plain)
+        return types.encode(one.encode(value), keeps_types=keeps_types)
 
     def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
         """Return what a value that is written loses, for its author; "" if nothing.
@@ -237,6 +246,8 @@ class Formats:
             found = self._decode(StoredRecord(stored, 0, payload), begin)
             if begin < self._index(stored) or found == value or repr(found) == repr(value):
                 return ""
+            if self.is_plain and found == types.plain(value):
+                return ""  # the author has asked for that
         except Exception:  # noqa: BLE001 - codecs may raise anything, and so may `==`
             return ""
         what = "it is read back as another value"

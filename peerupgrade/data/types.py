@@ -70,6 +70,14 @@ def decode(payload: bytes) -> Any:
     return msgspec.msgpack.decode(payload, ext_hook=_unmarked)
 
 
+def plain(value: Any) -> Any:
+    """Return a value as it is read back if it was stored without its types."""
+    try:
+        return decode(encode(value, keeps_types=False))
+    except OverflowError:  # an integer of more than 64 bits, which was stored with its type
+        return msgspec.to_builtins(value, builtin_types=(bytes,))
+
+
 def is_same(value: Any, payload: bytes) -> bool:
     """True if a payload is decoded to an equal value."""
     try:

@@ -129,6 +129,7 @@ class Node(OldNode):
         self._is_running = False
         self._started: _Started | None = None
         self._has_warned = False
+        self._lacks_types = False  # the cluster was last seen below the protocol level for them
         self._served: Listening | None = None
 
     # --- start and stop ---------------------------------------------------------------------------
@@ -495,8 +496,13 @@ class Node(OldNode):
 
     # --- shared data ------------------------------------------------------------------------------
 
-    def collection(self, name: str) -> Collection:
+    def collection(self, name: str, *, plain: bool = False) -> Collection:
         """Return the collection of this name. Register its formats before the node starts.
+
+        Args:
+            name: The name, which is the same on all nodes.
+            plain: Write and read dates, decimals and UUIDs as strings, and tuples and sets as
+                lists, as releases before protocol level 3 did. It is enough to say so once.
 
         Raises:
             ConfigError: the name cannot be used.
@@ -509,6 +515,7 @@ class Node(OldNode):
                 self._call_store, self._current_writer, latency, self._parse, self._keeps_types
             )
             collections[name] = Collection(name, access)
+        collections[name].formats.is_plain |= plain
         return collections[name]
 
     async def _call_store(self, request: Request) -> Reply:
@@ -691,7 +698,16 @@ class Node(OldNode):
                 self._events.publish(event.event, event.detail, record)
             if has_data and (record is None or not record.is_converting):
                 self._application.latency.set_baseline()
+            if has_data and record is not None and record.acting is not None:
+                self._note_types(record.level >= TYPES_LEVEL)
         self._waiters.notify()
+
+    def _note_types(self, keeps_types: bool) -> None:
+        """Log the moment from which values keep their types; no canary can show its effect."""
+        lacked_types, self._lacks_types = self._lacks_types, not keeps_types
+        if lacked_types and keeps_types:
+            for collection in self._application.collections.values():
+                collection.announce_types()
 
 
 def _config(settings: Settings, scheme: Scheme) -> NodeConfig:

@@ -1,5 +1,6 @@
 """Values keep their type, except where older releases must read them."""
 
+import asyncio
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
@@ -12,6 +13,8 @@ import pytest
 from peerupgrade.core.messages.requests import StoredRecord
 from peerupgrade.data import types
 from peerupgrade.data.formats import Formats
+from peerupgrade.runtime import node as node_module
+from tests.support.values import replace
 
 DAY = date(2026, 1, 2)
 VALUES = [
@@ -107,3 +110,40 @@ async def test_a_release_candidate_shows_what_is_new(cluster):
     node = await cluster.install("n1", "2.0")
     await node.wait_settled("2.0")
     assert node.is_active("2.0.dev0")
+
+
+async def test_a_plain_collection_returns_no_types_even_of_earlier_records(cluster, caplog):
+    value, plain = {"day": DAY, "sums": (Decimal("1.10"),)}, {"day": "2026-01-02", "sums": ["1.10"]}
+    first = await cluster.start("n1", "1.0", lambda node: node.collection("notes").format("1.0"))
+    second = await cluster.start(
+        "n2", "1.0", lambda node: node.collection("notes", plain=True).format("1.0")
+    )
+    typed, untyped = first.collection("notes"), second.collection("notes")
+    await typed.put("earlier", value)
+    await untyped.put("later", value)
+    assert (await typed.get("earlier")).value == value
+    assert (await untyped.get("earlier")).value == plain
+    assert (await typed.get("later")).value == plain
+    assert "notes" not in caplog.text  # a new cluster has its types from the start
+
+
+async def test_the_log_names_the_moment_from_which_types_are_kept(cluster, caplog, monkeypatch):
+    def register(node):
+        node.collection("notes").format("1.0")
+        node.collection("texts", plain=True).format("1.0")
+
+    config = node_module._config
+    with monkeypatch.context() as older:
+        older.setattr(node_module, "_config", lambda *a: replace(config(*a), highest_level=2))
+        old = await cluster.start("old", "1.0", register)
+    notes = (await cluster.start("new", "1.0", register)).collection("notes")
+    await notes.put("day", DAY)
+    assert (await notes.get("day")).value == "2026-01-02"
+    assert "Once the last node has" in caplog.text
+    assert "From now on" not in caplog.text
+    await old.stop(leave=True)
+    async with asyncio.timeout(30):
+        while "From now on" not in caplog.text:
+            await asyncio.sleep(0.05)
+    assert "node.collection('notes', plain=True)" in caplog.text
+    assert "texts" not in caplog.text
