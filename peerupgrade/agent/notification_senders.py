@@ -13,18 +13,22 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from peerupgrade import bounded
+from peerupgrade.agent.chat_text import literal
 from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.api.structs.base import iso_time
 from peerupgrade.core.explain.notifications import BOOKS, USUAL_EVENTS, Notification
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.receivers import Notifying, ReceiverError
-from peerupgrade.secrecy import keep_secret
+from peerupgrade.secrecy import keep_secret, masked
 
 SIGNATURE = "Peerupgrade-Signature"
 _TIMEOUT_S = 30.0
-_ANSWER_CHARS_MAX = 300
-_DISCORD_CHARS_MAX = 2000
+_ANSWER_BYTES_MAX, _ANSWER_CHARS_MAX = 1 << 16, 300
+# Chat programs refuse a longer message, and it would be repeated for a day.
+_DISCORD_CHARS_MAX, _CHAT_CHARS_MAX = 2000, 4000
+_DISCORD_HOSTS = (".discord.com", ".discordapp.com")
 
 
 def notifying(settings: AgentSettings, cluster: str) -> tuple[Notifying, ...]:
@@ -75,7 +79,8 @@ async def _post(settings: AgentSettings, cluster: str, notification: Notificatio
             ) as answer,
         ):
             if not 200 <= answer.status < 300:
-                said = " ".join((await answer.text(errors="replace")).split())
+                start = await bounded.beginning(answer.content.iter_any(), _ANSWER_BYTES_MAX)
+                said = masked(" ".join(start.decode(errors="replace").split()))
                 raise ReceiverError(
                     f"notify_url returned status {answer.status}",
                     hint=said[:_ANSWER_CHARS_MAX],
@@ -103,27 +108,34 @@ def _fields(settings: AgentSettings, cluster: str, notification: Notification) -
     message = f"{text}, by {notification.by}" if notification.by else text
     match settings.notify_format:
         case "slack":
-            return {"text": escape(message, quote=False)}
+            return {"text": _for_slack(message)}
         case "discord":
-            return {"content": message[:_DISCORD_CHARS_MAX], "allowed_mentions": {"parse": []}}
+            return _for_discord(message)
         case "google-chat":  # it refuses any other field
-            return {"text": message}
+            # Mentions and links in angle brackets are not part of its formatting, so a code span
+            # may not stop them. A space of zero width does.
+            return {"text": literal(message.replace("<", "<\u200b"), _CHAT_CHARS_MAX)}
         case "teams":
-            block = {"type": "TextBlock", "text": message, "wrap": True}
+            run = {"type": "TextRun", "text": message[:_CHAT_CHARS_MAX]}
+            block = {"type": "RichTextBlock", "inlines": [run]}  # a TextBlock would be Markdown
             card = {"type": "AdaptiveCard", "version": "1.4", "body": [block]}
             kind = "application/vnd.microsoft.card.adaptive"
             return {"type": "message", "attachments": [{"contentType": kind, "content": card}]}
         case _:
             fields: dict[str, Any] = msgspec.to_builtins(notification)
+            host = f".{urlsplit(settings.notify_url).hostname}"
             return fields | {
                 "cluster": cluster,
-                "text": _escaped(settings.notify_url, text),
-                "content": text,  # what Discord shows
+                "text": _for_slack(text) if host.endswith(".slack.com") else text,
                 "at": iso_time(notification.at_ms),
+                **(_for_discord(text) if host.endswith(_DISCORD_HOSTS) else {"content": text}),
             }
 
 
-def _escaped(url: str, text: str) -> str:
-    """Escape what Slack would read as markup."""
-    host = urlsplit(url).hostname or ""
-    return escape(text, quote=False) if host.endswith("slack.com") else text
+def _for_slack(text: str) -> str:
+    """Slack reads angle brackets even in code. Mattermost takes the same requests."""
+    return literal(escape(text, quote=False), _CHAT_CHARS_MAX)
+
+
+def _for_discord(text: str) -> dict[str, Any]:
+    return {"content": literal(text, _DISCORD_CHARS_MAX), "allowed_mentions": {"parse": []}}

@@ -1,6 +1,8 @@
 """What the agent sends for a notification, against real listeners and programs."""
 
+import asyncio
 import logging
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
 
@@ -8,7 +10,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade.agent.notification_senders import _escaped, notifying
+from peerupgrade.agent.chat_text import literal
+from peerupgrade.agent.notification_senders import _fields, notifying
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.errors import ConfigError, UnavailableError
@@ -62,8 +65,8 @@ async def test_a_url_gets_it_as_json():
     ("form", "body"),
     [
         ("slack", {"text": "shop: held (a &lt;b&gt;), by ann"}),
-        ("google-chat", {"text": "shop: held (a <b>), by ann"}),
-        ("discord", {"content": "shop: held (a <b>), by ann", "allowed_mentions": {"parse": []}}),
+        ("google-chat", {"text": "shop: held (a `<\u200bb>),` by ann"}),
+        ("discord", {"content": "shop: held (a `<b>),` by ann", "allowed_mentions": {"parse": []}}),
     ],
 )
 async def test_a_chat_program_gets_only_what_it_accepts(form, body):
@@ -75,7 +78,8 @@ async def test_teams_gets_a_card():
     body = await received("teams")
     (card,) = body["attachments"]
     assert (body["type"], card["content"]["type"]) == ("message", "AdaptiveCard")
-    assert card["content"]["body"][0]["text"] == "shop: held (a <b>), by ann"
+    run = {"type": "TextRun", "text": "shop: held (a <b>), by ann"}
+    assert card["content"]["body"] == [{"type": "RichTextBlock", "inlines": [run]}]
 
 
 async def received(form):
@@ -136,10 +140,49 @@ async def test_the_address_with_its_secret_appears_in_no_error(caplog):
     assert "s3cr3t" not in f"{failure.value}{failure.value.hint}{caplog.text}{AgentSettings()}"
 
 
-def test_only_slack_reads_text_as_markup():
-    text = "a <b> & c"
-    assert _escaped("https://hooks.slack.com/services/T0", text) == "a &lt;b&gt; &amp; c"
-    assert _escaped("https://chat.example.com/hooks/slack.com", text) == text
+@pytest.mark.parametrize(
+    ("url", "text", "content"),
+    [
+        ("https://hooks.slack.com/services/T0", "a: &lt;b&gt; `@all`", "a: <b> @all"),
+        ("https://discord.com/api/webhooks/1", "a: <b> @all", "a: `<b>` `@all`"),
+        ("https://chat.example.com/hooks/slack.com", "a: <b> @all", "a: <b> @all"),
+    ],
+)
+def test_json_is_escaped_only_for_known_chat_programs(url, text, content):
+    found = _fields(AgentSettings(notify_url=url), "a", replace(HELD, text="<b> @all"))
+    assert (found["text"], found["content"]) == (text, content)
+
+
+@pytest.mark.parametrize(
+    ("text", "sent"),
+    [
+        ("n1: upgraded to 2.0 (3 of 5)", "n1: upgraded to 2.0 (3 of 5)"),
+        ("ask @channel or ~ops", "ask `@channel` or `~ops`"),
+        ("in app/__init__.py", "in `app/__init__.py`"),
+        ("[a b](https://x/y) example.org", "`[a` `b](https://x/y)` `example.org`"),
+        ("` @all `", "' `@all` '"),
+        ("a - b\n    - c\n1. d :tada:", "a - b\n`-` c\n`1.` d `:tada:`"),
+        ("a " + "@b" * 50, "a `" + "@b" * 22 + "@`…"),
+    ],
+)
+def test_text_stays_text_in_a_chat(text, sent):
+    assert literal(text, 50) == sent
+
+
+@pytest.mark.asyncio
+async def test_an_endless_refusal_is_not_read_to_its_end():
+    async def refuse(request):
+        response = web.StreamResponse(status=500)
+        await response.prepare(request)
+        with suppress(ConnectionError):
+            while True:
+                await response.write(b"busy " * 10_000)
+                await asyncio.sleep(0.01)
+        return response
+
+    async with serving(refuse) as server:
+        with pytest.raises(ReceiverError, match="status 500: busy busy"):
+            await send(notify_url=str(server.make_url("/")))
 
 
 def test_without_a_receiver_nothing_is_looked_for():

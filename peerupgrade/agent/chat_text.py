@@ -1,0 +1,42 @@
+"""Makes chat programs show a text as it is: without mentions, links or formatting.
+
+Notifications quote people and programs, such as the reason of a pause or the traceback of a crashed
+release. Slack, Mattermost, Discord and Google Chat each have a markup of their own, and not all of
+them have an escape character. All have code spans, though. So every word that one of them could
+interpret becomes a code span, and the words around it remain ordinary text.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+_MARKUP = re.compile(
+    r"[*_~\[\]<>@#|\\$]"  # emphasis, links, mentions, headings, tables, formulas
+    r"|://|\w\.[^\W\d]{2}"  # URLs and host names, which become links by themselves
+    r"|:[\w+-]+:|^[:;]"  # emojis
+)
+_BEGINS_BLOCK = re.compile(r"[-+=]|\d+[.)]$")  # lists and headings, at the start of a line
+_CUT = "…"
+
+
+def literal(text: str, chars_max: int) -> str:
+    """Return the text in a form without active markup, of at most `chars_max` characters."""
+    found = ""
+    for space, word, quote in _words(text):
+        room = chars_max - len(found) - len(space) - 2 * len(quote) - len(_CUT)
+        if len(word) > room:  # a cut code span would be no code span
+            return found + (f"{space}{quote}{word[:room]}{quote}" if room > 0 else "") + _CUT
+        found += f"{space}{quote}{word}{quote}"
+    return found
+
+
+def _words(text: str) -> Iterator[tuple[str, str, str]]:
+    """Yield each word, with the white space before it and the quote that it needs."""
+    space = ""
+    for line in text.replace("`", "'").splitlines():  # a backtick would end the code span
+        for place, word in enumerate(line.split()):
+            is_markup = _MARKUP.search(word) or (place == 0 and _BEGINS_BLOCK.match(word))
+            yield space, word, "`" if is_markup else ""
+            space = " "
+        space = "\n"
