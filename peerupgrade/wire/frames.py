@@ -35,7 +35,10 @@ from peerupgrade.wire.packets import heartbeat_bytes, packet_from_bytes, packet_
 
 VERSION = 1
 READABLE_BY = 1  # increase it only if older releases would misread new frames
-DATAGRAM_BYTES_MAX = 1_400  # fits an Ethernet frame, tunnels included
+DATAGRAM_BYTES_MAX = 1_400  # fits an Ethernet frame; older releases fill their datagrams up to it
+# Tunnels such as Tailscale carry 1,280 bytes, the minimum of IPv6, of which headers take 48.
+DATAGRAM_BYTES_USUAL = 1_232
+_LARGE_HEARTBEAT_BYTES = 1_000
 STREAM_BYTES_MAX = 4 * 1024 * 1024
 
 _MAGIC = 0xB7
@@ -83,7 +86,7 @@ class Frames:
             FrameError: the packet cannot be encoded.
         """
         payload = packet_to_bytes(packet)
-        spare = DATAGRAM_BYTES_MAX - self._overhead
+        spare = _datagram_bytes(packet) - self._overhead
         if len(payload) > spare:
             fitting = None if isinstance(packet, Table) else _fitting(packet, spare)
             if fitting is None:
@@ -182,6 +185,16 @@ class Frames:
         nonce = self._session + _COUNTER.pack(self._counter)
         self._counter += 1
         return nonce
+
+
+def _datagram_bytes(packet: Packet) -> int:
+    """Return how large the datagram of a packet may be.
+
+    A heartbeat with very many labels may not fit into the usual size, and would never be spread.
+    """
+    first = () if isinstance(packet, Table) else packet.news[:1]
+    is_large = any(heartbeat_bytes(beat) > _LARGE_HEARTBEAT_BYTES for beat in first)
+    return DATAGRAM_BYTES_MAX if is_large else DATAGRAM_BYTES_USUAL
 
 
 def _fitting(packet: Ping | PingRequest | Ack | Update, spare: int) -> Packet | None:

@@ -20,7 +20,12 @@ from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import FrameError, FrameFault
 from peerupgrade.wire import frames as frames_module
-from peerupgrade.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
+from peerupgrade.wire.frames import (
+    DATAGRAM_BYTES_MAX,
+    DATAGRAM_BYTES_USUAL,
+    STREAM_BYTES_MAX,
+    Frames,
+)
 from peerupgrade.wire.keyring import Keyring
 from peerupgrade.wire.packets import (
     _CONDITIONS,
@@ -146,20 +151,29 @@ class TestDatagrams:
         heard = receiver.open(datagram, DATAGRAM_BYTES_MAX)
         assert heard == replace(packet, news=news[: len(heard.news)])
         one_more = sender.stream(replace(packet, news=news[: len(heard.news) + 1]))
-        assert len(datagram) <= DATAGRAM_BYTES_MAX < len(one_more) + 4
+        assert len(datagram) <= DATAGRAM_BYTES_USUAL < len(one_more) + 4
 
     @pytest.mark.parametrize("keyring", [None, KEYRING])
     def test_a_packet_that_fits_exactly_is_complete(self, keyring):
         frames = Frames("blue", keyring)
-        beat = replace(QUIET, address="x" * 250)
+        beat = replace(QUIET, address="x" * 200)
         sizes = set()
         for extra in range(500):
             packet = Ack("a" * extra, DIGEST, 7, "", (beat,) * 4)
             size = len(frames.stream(packet))
             datagram = frames.datagram(packet)
-            assert len(datagram) == size if size <= DATAGRAM_BYTES_MAX else len(datagram) < size
+            assert len(datagram) == size if size <= DATAGRAM_BYTES_USUAL else len(datagram) < size
             sizes.add(size)
-        assert {DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MAX + 1} < sizes
+        assert {DATAGRAM_BYTES_USUAL, DATAGRAM_BYTES_USUAL + 1} < sizes
+
+    def test_only_a_very_large_heartbeat_exceeds_the_packets_of_a_tunnel(self):
+        frames = Frames("blue", KEYRING)
+        assert len(frames.datagram(replace(PING, news=many(100)))) + 40 + 8 <= 1280
+        labels = {f"label-{number}": "x" * 110 for number in range(8)}
+        packet = replace(PING, news=(replace(QUIET, address="x" * 200, labels=labels),))
+        datagram = frames.datagram(packet)
+        assert len(datagram) > DATAGRAM_BYTES_USUAL
+        assert Frames("blue", KEYRING).open(datagram, DATAGRAM_BYTES_MAX) == packet
 
     def test_a_table_is_sent_whole_or_by_stream(self):
         frames = Frames("blue")
