@@ -13,6 +13,7 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from importlib import import_module
 from select import PIPE_BUF, POLLOUT, poll
 from threading import Lock, Thread
 from typing import Any
@@ -27,6 +28,7 @@ log = logging.getLogger("peerupgrade")
 _TEXT = "%(asctime)s %(message)s"
 _PATIENCE_S = 0.1  # nothing else happens in the event loop meanwhile
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+_PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
 _FLUSH_S = 1.0  # a collector that does not answer must not delay the end of the agent
 
 
@@ -105,29 +107,45 @@ def _has_room(timeout_s: float) -> bool:
 STDERR = Stderr()
 
 
+def _wants_traces() -> bool:
+    exporters = (os.environ.get("OTEL_TRACES_EXPORTER") or "otlp").lower().replace(",", " ").split()
+    is_disabled = os.environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true"
+    return any(map(os.environ.get, _ENDPOINTS)) and "otlp" in exporters and not is_disabled
+
+
+def _transport() -> str:
+    """Return `grpc` or `http`, which is part of the name of the exporter's package."""
+    protocol = next(filter(None, map(os.environ.get, _PROTOCOLS)), "http/protobuf").strip().lower()
+    if protocol not in ("grpc", "http/protobuf"):
+        log.warning("traces are sent as http/protobuf: Python has no exporter for %s", protocol)
+    return "grpc" if protocol == "grpc" else "http"
+
+
 @contextmanager
 def tracing(node: str, cluster: str) -> Iterator[None]:
     """Send spans to a collector, if the usual variables of OpenTelemetry name one."""
-    if not any(map(os.environ.get, _ENDPOINTS)):
+    if not _wants_traces():
         yield
         return
+    transport = _transport()
     try:
         from opentelemetry import trace
-        from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-        from opentelemetry.sdk.resources import Resource
+        from opentelemetry.sdk.resources import OTELResourceDetector, Resource
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
+
+        exporters = import_module(f"opentelemetry.exporter.otlp.proto.{transport}.trace_exporter")
     except ImportError:  # the variables may be meant for the program alone
-        package = "opentelemetry-exporter-otlp-proto-http"
+        package = f"opentelemetry-exporter-otlp-proto-{transport}"
         log.warning("no traces are sent: to get them, pip install %s", package)
         yield
         return
     about = {"service.name": "peerupgrade", "service.instance.id": node}
-    if "OTEL_SERVICE_NAME" in os.environ:
-        del about["service.name"]
-    resource = Resource.create({**about, "peerupgrade.cluster": cluster})
+    # These are only defaults: OTEL_RESOURCE_ATTRIBUTES and OTEL_SERVICE_NAME override them.
+    given = OTELResourceDetector().detect()
+    resource = Resource.create({**about, "peerupgrade.cluster": cluster}).merge(given)
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
-    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+    provider.add_span_processor(BatchSpanProcessor(exporters.OTLPSpanExporter()))
     trace.set_tracer_provider(provider)
     try:
         yield

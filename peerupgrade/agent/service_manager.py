@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from contextlib import suppress
 
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 _PINGS_PER_TIMEOUT = 3
 _RESTART_US = 60_000_000
+_RETRY_S = 0.25
 
 
 class ServiceManager:
@@ -26,16 +26,30 @@ class ServiceManager:
         self.variables = {name: os.environ.pop(name) for name in _VARIABLES if name in os.environ}
         self._address = self.variables.get("NOTIFY_SOCKET", "")
         self._timeout_us = int(self.variables.get("WATCHDOG_USEC", "0"))
+        self._unsent: dict[str, str] = {}
+        self._retry: asyncio.TimerHandle | None = None
 
     def notify(self, **state: str) -> None:
-        """Send new values, for example `READY="1"`; without a service manager, do nothing."""
+        """Send new values, for example `READY="1"`; without a service manager, do nothing.
+
+        The queue of a busy manager can be full. sd_notify(3) waits then, but that would stop the
+        event loop. So the values are sent again until the manager has them.
+        """
         if not self._address:
             return
-        text = "\n".join(f"{name}={value}" for name, value in state.items())
+        if self._retry is not None:
+            self._retry.cancel()
+        self._unsent |= state
+        text = "\n".join(f"{name}={value}" for name, value in self._unsent.items())
         address = self._address.replace("@", "\0", 1) if self._address[0] == "@" else self._address
-        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.setblocking(False)
-            sender.sendto(text.encode(), address)
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+                sender.setblocking(False)
+                sender.sendto(text.encode(), address)
+        except OSError:
+            self._retry = asyncio.get_running_loop().call_later(_RETRY_S, self.notify)
+        else:
+            self._unsent.clear()
 
     async def keep_alive(self) -> None:
         """Prove regularly that the event loop runs, or systemd restarts the agent."""

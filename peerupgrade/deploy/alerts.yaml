@@ -41,6 +41,26 @@ groups:
           summary: "{{ $labels.job }} has {{ $value }} masters"
           description: "No upgrade can finish. Check the store and the lock servers: peerupgrade doctor"
 
+      # A dead agent exports nothing, so none of the other alerts can fire for it.
+      - alert: AgentDown
+        expr: up == 0 and on (job, instance) last_over_time(peerupgrade_node_ready[1d])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the agent at {{ $labels.instance }} does not answer"
+          description: "It blocks the next upgrade. Start it, or run: peerupgrade exclude"
+
+      # Service discovery drops dead targets, which then have no `up` either.
+      - alert: AllAgentsDown
+        expr: >-
+          (group by (job) (last_over_time(peerupgrade_node_ready[1d])) unless on (job) peerupgrade_node_ready)
+          or on () absent(peerupgrade_node_ready)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "no agent of {{ or $labels.job `any cluster` }} answers"
+          description: "Start the agents, or check that Prometheus reaches their /metrics"
+
       - alert: StoreDoesNotAnswer
         expr: peerupgrade_store_answers == 0
         for: 2m

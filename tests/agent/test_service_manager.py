@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+from contextlib import suppress
 
 import pytest
 
@@ -34,3 +35,22 @@ async def test_without_systemd_nothing_happens(monkeypatch):
     manager = ServiceManager()
     manager.notify(READY="1")
     await manager.keep_alive()  # ends at once
+
+
+@pytest.mark.asyncio
+async def test_readiness_is_repeated_until_the_queue_has_room(tmp_path, monkeypatch):
+    address = f"{tmp_path}/notify"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+        receiver.bind(address)
+        receiver.settimeout(10)
+        monkeypatch.setenv("NOTIFY_SOCKET", address)
+        manager, queued = ServiceManager(), 0
+        with suppress(BlockingIOError):
+            while True:
+                with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as other:
+                    other.setblocking(False)
+                    queued += other.sendto(b"x", address)
+        manager.notify(READY="1", STATUS="starts")
+        manager.notify(STATUS="operates")
+        assert [receiver.recv(999) for _ in range(queued)] == [b"x"] * queued
+        assert await asyncio.to_thread(receiver.recv, 999) == b"READY=1\nSTATUS=operates"

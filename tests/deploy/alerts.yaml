@@ -33,3 +33,37 @@ tests:
             exp_annotations:
               summary: "n2 does not operate"
               description: "To see why: peerupgrade why, on that node"
+  - interval: 1m
+    input_series: # blue dies, and service discovery drops one of its targets; green lives
+      - {series: 'peerupgrade_node_ready{job="blue",instance="n1"}', values: "1x10 stale"}
+      - {series: 'peerupgrade_node_ready{job="blue",instance="n2"}', values: "0x10 stale"}
+      - {series: 'up{job="blue",instance="n2"}', values: "1x10 0x50"}
+      - {series: 'peerupgrade_node_ready{job="green",instance="n3"}', values: "1x60"}
+      - {series: 'up{job="database",instance="db"}', values: "0x60"}
+    alert_rule_test:
+      - {alertname: AllAgentsDown, eval_time: 10m}
+      - alertname: AllAgentsDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blue}
+            exp_annotations:
+              summary: "no agent of blue answers"
+              description: "Start the agents, or check that Prometheus reaches their /metrics"
+      - alertname: AgentDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blue, instance: n2}
+            exp_annotations:
+              summary: "the agent at n2 does not answer"
+              description: "It blocks the next upgrade. Start it, or run: peerupgrade exclude"
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="blue",instance="n1"}', values: "0x60"}
+    alert_rule_test:
+      - alertname: AllAgentsDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "no agent of any cluster answers"
+              description: "Start the agents, or check that Prometheus reaches their /metrics"
