@@ -24,6 +24,7 @@ from peerupgrade.core.gossip.view import failed, unreachable
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
+from peerupgrade.core.mastership.observers import needs_caretaker
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
 from peerupgrade.core.membership.persistence import Persistence
@@ -70,8 +71,8 @@ from peerupgrade.core.messages.inputs import (
     TurnStepEnded,
     TurnStepWaits,
 )
-from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, fitting_labels
-from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done, Unverified
+from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, Table, fitting_labels
+from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done, Failed, Unverified
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.checks import Check
@@ -128,7 +129,7 @@ class NodeCore:
         self.mastership.epoch_known = self.initial_state.epoch
         quarantine_s = self.config.quarantine_ms / 1000
         self.master = Master(self.timers, quarantine_s, DueHooks(self.config.steps))
-        self.master.full_pace = self.pace.full
+        self.master.full_pace, self.master.observes = self.pace.full, self.config.observes
         self.prober = Prober(self.probing, self.membership, self.timers, self.supervision)
         self.preparation = NodePreparation(self.membership)
         self.node_upgrade = NodeUpgrade(self.membership, self.prober, self.preparation)
@@ -213,7 +214,11 @@ class NodeCore:
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""
-        effects = self.mastership.set_eligible(now, self.membership.registered, master)
+        may_lead = not self.config.observes or needs_caretaker(view)
+        effects = self.mastership.set_eligible(now, self.membership.registered and may_lead, master)
+        if self.config.is_store_intact:  # that is known only of the server that it has found
+            is_later = self.membership.switch.has_operated
+            self.master.quarantine_s = self.config.quarantine_ms / 1000 if is_later else 0.0
         if view is not None and view.verification:
             self.master.receive_verification(now, view.verification)
         if not (self.mastership.epoch or self.master.epoch):
@@ -454,6 +459,8 @@ class NodeCore:
                     if snapshot is not None
                     else []
                 )
+                if snapshot is not None and snapshot.verified:
+                    met += self.gossip.forget_strangers(now, snapshot.members)
                 return self.gossip.probe(now) + met
             case Timer.SUSPICION:
                 return self.gossip.expire_suspicions(now)
@@ -503,6 +510,9 @@ class NodeCore:
 
     def _receive_packet(self, now: float, packet: Packet) -> list[Effect]:
         assert self.gossip is not None
+        if self.gossip.me is None and self.config.ephemeral:
+            told = packet.record if isinstance(packet, Table) else None
+            return self.membership.receive_peer_record(told) if told is not None else []
         effects = self.gossip.receive(now, packet)
         if self.membership.registered and self.gossip.later_start_heard_s == now:
             effects += self.membership.renew_lease(now)
@@ -523,6 +533,9 @@ class NodeCore:
         is_confirmed = isinstance(event.reply, Admitted | Attached | Done)
         if self.gossip is not None and is_confirmed and self.membership.registered:
             effects += self.gossip.registration_confirmed(now, event.asked_s)
+        is_lost = self.config.ephemeral and isinstance(event.reply, Failed)
+        if self.gossip is not None and self.gossip.me is None and is_lost:
+            effects += self.gossip.ask_peers(self.config.id)
         return effects
 
     def _master_replied(self, now: float, event: StoreReplied) -> list[Effect]:

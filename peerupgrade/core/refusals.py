@@ -6,6 +6,7 @@ from peerupgrade.core.messages.replies import Refused
 from peerupgrade.core.model.member import Member, health_text, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import first_difference
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import RefusedError
 
@@ -175,23 +176,22 @@ def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
         own: the node's scheme; see `Scheme.text`.
         cluster: the cluster's scheme, which is not compatible.
     """
-    (name, *listed), (wanted, *known) = own.splitlines(), cluster.splitlines()
+    name, wanted = own.partition("\n")[0], cluster.partition("\n")[0]
     if name != wanted:
         return (
             f"{outcome}: its version_scheme is {name}, the cluster's is {wanted}",
             f"set version_scheme to {wanted}: the scheme of a cluster never changes",
         )
-    pairs = enumerate(zip(listed, known, strict=False), start=1)
-    differing = (
-        f"version {place} of its version_list is {ours}, the cluster's is {theirs}"
-        for place, (ours, theirs) in pairs
-        if ours != theirs
-    )
-    why = next(differing, "its version_list differs from the cluster's")
-    return (
-        f"{outcome}: {why}",
-        "use the same version_list on all nodes, and only append to it or drop its oldest lines",
-    )
+    why = "its version_list differs from the cluster's"
+    hint = "use the same version_list on all nodes, and only append to it or drop its oldest lines"
+    difference = first_difference(own, cluster)
+    if difference is not None:
+        place, ours, theirs = difference
+        why = f"version {place} of its version_list is {ours}, the cluster's is {theirs}"
+        hint += (
+            f". The same holds for changes: list {theirs} before {ours}, even if it was reverted"
+        )
+    return f"{outcome}: {why}", hint
 
 
 def version_message(

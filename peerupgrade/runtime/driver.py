@@ -68,6 +68,7 @@ class Ports:
 
     Attributes:
         is_new_cluster: whether no node can have persisted state of this cluster.
+        is_store_intact: whether the store is embedded, and was last stopped in order.
         store_place: where the store is, without secrets.
     """
 
@@ -81,6 +82,7 @@ class Ports:
     rng: Rng = field(default_factory=SystemRandom)
     is_new_cluster: bool = False
     store_place: str = ""
+    is_store_intact: bool = False
 
 
 class Driver:
@@ -219,6 +221,9 @@ class Driver:
             if not self._core.membership.is_patient:
                 raise  # the settings have never worked: fail instead of retrying forever
             reply = Failed.from_error(error)
+        except asyncio.CancelledError:  # if the event loop ends, the node still has to leave
+            self.feed(StoreReplied(call.requester, call.call, Failed("it was cancelled"), asked_s))
+            raise
         self._measured.store[kind].add(self._ports.clock.now_s() - asked_s)
         self._note_refusal(call.request, reply)
         self.feed(StoreReplied(call.requester, call.call, reply, asked_s))

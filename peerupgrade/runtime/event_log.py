@@ -32,14 +32,15 @@ class Events:
             detail: text for operators.
             record: newest cluster record that the node knows.
         """
-        if not self._listeners and not log.isEnabledFor(logging.INFO):
+        level = logging.ERROR if event is EventName.FELL else logging.INFO
+        if not self._listeners and not log.isEnabledFor(level):
             return
         detail = masked(detail)
         revision = record.revision if record is not None else 0
         rollout = record.rollout.id if record is not None and record.rollout is not None else None
         parts = {"node": self._node, "event": str(event), "detail": detail, "revision": revision}
         parts |= {"rollout": rollout} if rollout else {}
-        log.info("%s: %s %s", self._node, event, detail, extra={"event": parts})
+        log.log(level, "%s: %s %s", self._node, event, detail, extra={"event": parts})
         happened = NodeEvent(unix_ms(), self._node, event, detail, revision)
         for queue in self._listeners:
             if queue.full():

@@ -21,6 +21,7 @@ _Promise: TypeAlias = (
     | requests.SetRollout
     | requests.SetDowngrade
     | requests.SetFreezes
+    | requests.SetBake
     | requests.SetRepartition
     | requests.Exclude
     | requests.TakeSlot

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from functools import cached_property, wraps
 from pathlib import Path
+from typing import Any
 
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.runtime.node import Node
@@ -28,9 +29,9 @@ class GateCoverage:
         self._original = original = Node.is_active
 
         @wraps(original)
-        def is_active(node: Node, version: str, *, provisional: bool = False) -> bool:
+        def is_active(node: Node, version: str, **options: Any) -> bool:
             caller = sys._getframe(1)  # noqa: SLF001 - a stack walk for each gate would be slow
-            answer = original(node, version, provisional=provisional)
+            answer = original(node, version, **options)
             self._answers[caller.f_code.co_filename, caller.f_lineno].add(answer)
             return answer
 

@@ -406,6 +406,24 @@ class TestLeave:
 
 class TestExclude:
     @pytest.mark.asyncio
+    async def test_is_not_needed_for_the_name_of_a_member_whose_lease_has_ended(self, stage):
+        await formed(stage, V1, admit(), admit("b", "b1", lease_ms=HOUR_MS))
+        await told(stage, admit("b", "other disk"), Refused, "name_taken")
+        await stage.let_time_pass()
+        await told(stage, admit("a", "other disk"), Refused, "name_taken")
+        await told(stage, admit("b", "other disk", V2, V2), Refused, "lowest_above_acting")
+        assert (await told(stage, admit("b", "other disk", bake_ms=7), Admitted)).incarnation == 3
+
+    @pytest.mark.asyncio
+    async def test_ends_a_member_that_lingers_after_it_has_left(self, stage):
+        await formed(stage, V1, admit(), admit("b", "b1"))
+        await told(stage, Leave("b", 2, stage.state.record.generation, HOUR_MS), Done)
+        assert stage.state.members["b"].membership is MembershipState.STANDBY
+        await told(stage, Exclude("b", "m", "silent", False, 2), Refused, "lease_runs")
+        await stage.let_time_pass()
+        await told(stage, Exclude("b", "m", "silent", False, 2), Done)
+
+    @pytest.mark.asyncio
     async def test_needs_the_end_of_a_lease_or_an_operators_word(self, stage):
         await told(stage, Exclude("a", "ann", "dead", True, 1), Unverified)
         await formed(stage, V1, admit(), admit("b", "b1", lease_ms=HOUR_MS))

@@ -205,7 +205,7 @@ def test_a_node_leaves_while_its_last_report_is_pending():
     bench.feed(SetAway(True))
     answer = bench.ask()
     bench.feed(Stop(leave=True))
-    bench.feed(answer)
+    bench.feed(answer).save()
     assert bench.waiting(Stopped) == []
     assert isinstance(bench.waiting(CallStore)[0].request, Leave)
     bench.settle()
@@ -292,7 +292,7 @@ def test_a_missed_exclusion_is_found_after_resubscribing():
 
 def test_a_node_can_leave_after_the_store_was_unreachable():
     bench = operating()
-    bench.feed(Stop(leave=True))
+    bench.feed(Stop(leave=True)).save()
     call = bench.take(CallStore)
     bench.feed(StoreReplied(call.requester, call.call, Failed("no answer"), bench.now_s))
     assert bench.waiting(Stopped) == []

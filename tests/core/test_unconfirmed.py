@@ -78,15 +78,19 @@ def test_the_program_of_a_member_runs_although_its_node_does_not_operate():
     [
         ({}, {"installed": "2.1"}),
         ({"lease_s": 5.0}, {"lease_s": 5.0}),
-        ({}, {"has_own_program": True}),
         ({"installed": "0.5"}, {"installed": "0.5"}),
     ],
-    ids=["other release", "lease", "embedded", "standby"],
+    ids=["other release", "lease", "standby"],
 )
 def test_every_other_node_waits_for_the_store(before, after):
     bench = restarted(agent(**before).start().settle(), **after)
     assert not bench.membership.is_unconfirmed
     assert not bench.membership.is_patient
+
+
+def test_an_embedded_node_starts_like_an_agent():
+    bench = restarted(operating(has_own_program=True), has_own_program=True)
+    assert bench.membership.is_unconfirmed
 
 
 def test_a_node_that_has_left_waits_for_the_store():

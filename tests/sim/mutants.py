@@ -6,6 +6,12 @@
 from tests.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R50", "the acting version rises before the bake time is over", "pass", whole=True),
+    Mutant(
+        "R50 unhealthy", "the bake time runs on beside an unhealthy program", part="names_where"
+    ),
+    Mutant("R53", "an ephemeral node serves with a release that the cluster has left", "True"),
+    Mutant("R54", "an observer that has verified the store goes on to raise the version", "False"),
     Mutant("R43", "a release that has not taken over stays installed after an abort", "False"),
     Mutant("R43 late", "a release takes over after its upgrade was given up", "False"),
     Mutant("R44", "a restart forgets a switch that has not succeeded", "state"),

@@ -156,6 +156,7 @@ class TestFields:
     @given(tombstones)
     def test_a_tombstone_comes_back(self, tombstone):
         flat = {name: str(getattr(tombstone, name)) for name in field_names(tombstone)}
+        flat["by_lease"] = "1" if tombstone.by_lease else ""
         assert tombstone_from_fields(flat) == tombstone
 
     def test_a_version_takes_two_fields(self):

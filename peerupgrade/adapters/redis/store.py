@@ -69,6 +69,7 @@ from peerupgrade.core.messages.requests import (
     Request,
     Resolve,
     SaveStep,
+    SetBake,
     SetDowngrade,
     SetFreezes,
     SetHold,
@@ -109,6 +110,7 @@ _SHARED_SCRIPTS: Mapping[type[Request], str] = {
     SetRollout: "command",
     SetDowngrade: "command",
     SetFreezes: "command",
+    SetBake: "command",
     SetRepartition: "command",
 }
 _NAMES: Mapping[type[Request], str] = {
@@ -140,6 +142,7 @@ _ACKNOWLEDGED = (
     SetRollout,
     SetDowngrade,
     SetFreezes,
+    SetBake,
     SetRepartition,
     Exclude,
     TakeSlot,

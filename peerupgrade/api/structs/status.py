@@ -120,6 +120,17 @@ class Freeze(Response, frozen=True, kw_only=True):
     reason: str = ""
 
 
+class Bake(Response, frozen=True, kw_only=True):
+    """The time for which all members must have `version` before it becomes the acting one."""
+
+    version: str = ""
+    began_at: str | None = None
+    began_at_ms: int | None = None
+    ends_at: str | None = None
+    ends_at_ms: int | None = None
+    is_over: bool = False
+
+
 class UpgradeInProgress(Response, frozen=True, kw_only=True):
     """The upgrade in progress. `before`: acting version when it started."""
 
@@ -183,6 +194,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         data: all shared data is in the format of this version or newer.
         lowest_supported: oldest version that every member supports.
         hold: holds back the acting version.
+        bake: the bake time of the next version, once it has begun.
         data_pause: pauses the conversion of shared data.
         freezes: periods in which nothing is upgraded, by their begin.
         downgrades: number of completed downgrades.
@@ -203,6 +215,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     raised_at_ms: int | None = None
     bootstrap_expect: int = 1
     hold: Hold | None = None
+    bake: Bake | None = None
     data_pause: Hold | None = None
     freezes: tuple[Freeze, ...] = ()
     upgrade: UpgradeInProgress | None = None

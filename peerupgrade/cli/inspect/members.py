@@ -35,13 +35,15 @@ async def members(*, target: Target = DEFAULT) -> None:
         return
     now_ms = response.now_ms
     print_staleness(response)
+    builds = ("BUILD",) if any("build" in member.labels for member in response.members) else ()
     print_table(
-        ("NAME", "STATE", "INSTALLED", "OPERATING", "LOWEST", "ROLE", "ADDRESS"),
+        ("NAME", "STATE", "INSTALLED", *builds, "OPERATING", "LOWEST", "ROLE", "ADDRESS"),
         (
             (
                 member.name,
                 state_text(member, now_ms),
                 member.installed,
+                *(member.labels.get("build", "") for _ in builds),
                 member.operating,
                 member.lowest_supported,
                 "master" if member.master else "",

@@ -206,6 +206,9 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str
 
 def _upgrade_lines(cluster: Cluster, now_ms: int | None) -> Iterator[tuple[str, str]]:
     upgrade, last = cluster.upgrade, cluster.last_upgrade
+    if cluster.bake is not None and not cluster.bake.is_over:
+        left_ms = max(0, (cluster.bake.ends_at_ms or 0) - (now_ms or 0))
+        yield "bake", f"{plain(cluster.bake.version)} becomes active in {span(left_ms / 1000)}"
     if upgrade is not None:
         yield (
             "upgrade",

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.replies import Failed, Refused
 from peerupgrade.core.model.member import Health
@@ -46,6 +47,7 @@ class NodeStatus(Struct, frozen=True):
         refusal: the last refusal of its admission, until it operates.
         health: of its program; None: it is not monitored.
         unconfirmed: whether its program runs although the store has not confirmed it yet.
+        stays_available: whether it is ephemeral, and serves although it does not operate.
         keeps_program: whether its program may go on during its upgrade.
     """
 
@@ -76,11 +78,12 @@ class NodeStatus(Struct, frozen=True):
     provisional: Version | None = None
     unconfirmed: bool = False
     keeps_program: bool = False
+    stays_available: bool = False
 
     @property
     def ready(self) -> bool:
-        """True while the node operates."""
-        return self.operating is not None
+        """True while the node operates, or should get requests nevertheless."""
+        return self.operating is not None or self.stays_available
 
 
 def node_status(node: NodeCore, now: float) -> NodeStatus:
@@ -88,6 +91,8 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
     membership, mastership = node.membership, node.mastership
     record, seen_s = membership.newest_record, mastership.master_seen_s
     seen = membership.view.record if membership.view is not None else None
+    is_available = node.config.ephemeral and serving_behaviour(membership, now) is not None
+    is_available &= membership.switch.has_operated or membership.store_failed_s is not None
     health = membership.health
     if health is not None:  # restarts are reported to the store less often
         health = replace(health, restarts=node.prober.restarts)
@@ -119,6 +124,7 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
         provisional=membership.provisional,
         unconfirmed=membership.is_unconfirmed,
         keeps_program=membership.is_program_kept,
+        stays_available=is_available and membership.operating is None,
     )
 
 

@@ -13,7 +13,7 @@ this one in the meantime.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import assert_never
 
@@ -51,6 +51,7 @@ _SPREADING_S = 0.3  # after a change, differences between nodes are normal for s
 _INTRODUCTIONS_MAX = 6  # at a time; each node also forwards them
 _RECORD_DELAY_S, _RECORD_DELAY_PER_NODE_S = 0.003, 0.00003  # until publish/subscribe has delivered
 _HEARD_DELAY_S = 0.05  # if it has delivered the record here, so that only few nodes can lack it
+_GREETED_MAX = 12
 _RECONNECT_PROBES = 10  # between two attempts to reach a failed node
 _FORGET_S = 60.0  # until a node that has left is forgotten
 
@@ -92,6 +93,7 @@ class Gossip:
     _probes: int = 0
     _later_start: Heartbeat | None = None  # of this node, as others know it
     _ping_relay: PingRelay = field(default_factory=PingRelay)
+    _greeted: tuple[str, ...] = ()  # the latest addresses that this node introduced itself to
     _gone_s: dict[str, float] = field(default_factory=dict)  # id -> when the node failed or left
 
     def __post_init__(self) -> None:
@@ -156,6 +158,10 @@ class Gossip:
             return []
         self.me = replace(self.me, number=self.me.number + 1, condition=Condition.LEFT)
         goodbye = self._send_to_all((self.me,))
+        # After a short life, nodes may know this one although their answers have not arrived.
+        known = {one.address for one in self.roster.heartbeats.values()}
+        update = Update(self._id, self._digest, (self.me,))
+        goodbye += [SendPacket(to, update) for to in self._greeted if to not in known]
         self.roster.update(self.me)
         for timer in (Timer.PROBE, Timer.SUSPICION, Timer.RELAY, Timer.RECORD_RELAY):
             self.timers.cancel(timer)
@@ -170,6 +176,17 @@ class Gossip:
             return []  # it has returned since
         gone = replace(known, condition=Condition.LEFT, reported_by=self._id)
         return self._apply_heartbeats(now, (gone,), spreads=True)
+
+    def forget_strangers(self, now: float, members: Container[str]) -> list[Effect]:
+        """Mark failed nodes as gone if they are no members, because their goodbye was lost."""
+        failed = (name for name, one in self.roster.not_alive.items() if one is Condition.FAILED)
+        gone = [self.roster.heartbeats[name] for name in failed if name not in members]
+        return [one for known in gone for one in self.excluded(now, known.id, known.incarnation)]
+
+    def ask_peers(self, node_id: str) -> list[Effect]:
+        """Ask the configured nodes for their record, before this one was ever admitted."""
+        question = Table(node_id, Digest(), (), None, self.config.address)
+        return [SendPacket(to, question) for to in self.config.join if to != self.config.address]
 
     # --- records ----------------------------------------------------------------------------------
 
@@ -519,6 +536,7 @@ class Gossip:
         here = self.config.address
         table = self._table(answer_to=here)
         others = dict.fromkeys(address for address in addresses if address != here)
+        self._greeted = (*others, *self._greeted)[:_GREETED_MAX]
         return [SendPacket(address, table) for address in others]
 
     def _send(self, receivers: Iterable[str], packet: Packet) -> list[Effect]:

@@ -20,6 +20,7 @@ from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.lease_exclusion import next_exclusion, with_renewed_lease
+from peerupgrade.core.mastership.observers import needs_caretaker
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MasterHeartbeat,
@@ -99,6 +100,7 @@ class Master:
     conversion: ConversionWatch = field(default_factory=ConversionWatch)
     moving: MoveWatch = field(default_factory=MoveWatch)
     full_pace: bool = False  # of moves; see `MoveWatch`
+    observes: bool = False  # whether this node is an observer; see `observers`
     _token: str = ""
     _durable: bool = True  # whether the replicas have confirmed the last commit
     _read_at_s: float = 0.0
@@ -398,6 +400,8 @@ class Master:
             return self._read(now)
         if now < self._not_before_s:
             return [self.timers.set(Timer.DECIDE, self._not_before_s)]
+        if self.observes and not needs_caretaker(self.snapshot):  # mutant: R54
+            return []  # it resigns as soon as its membership knows this record
         self._apply_acknowledgements(self.snapshot)
         snapshot = self.snapshot
         now_ms, unreachable = self.store_now_ms(now), self.unreachable()
@@ -488,6 +492,7 @@ class Master:
             audited=self.conversion.scanned_collections(snapshot),
             data_durable=self.conversion.is_durable(snapshot),
             moved=self.moving.is_complete(snapshot),
+            since_ms=self._since_ms,
         )
 
     def _commit(self, snapshot: Snapshot, decision: Decision) -> Commit:

@@ -47,6 +47,13 @@ class NodeConfig(Struct, frozen=True):
     is_new_cluster: bool = False
     has_own_program: bool = True  # False: an agent, whose program runs beside it
     continues: bool = False  # whether an agent has replaced another one in the same process
+    # Whether the store is embedded, and was stopped in order before this start.
+    is_store_intact: bool = False
+    bake_ms: int = 0  # the bake time that it asks for (R50)
+    linger_ms: int = 0  # for which it holds its place for a successor when it leaves (R52)
+    ephemeral: bool = False  # whether its program serves while it is not confirmed (R53)
+    observes: bool = False  # whether it must not cause a raise (R54)
+    joins: bool = True  # False: it only follows the record, for an operator's command
 
     @property
     def store_lease_ms(self) -> int:
@@ -56,11 +63,19 @@ class NodeConfig(Struct, frozen=True):
         return round((self.lease_s * 1.02 + self.lease_margin_s) * 1000)
 
     @property
+    def may_start_unconfirmed(self) -> bool:
+        """True if the node notes on disk that it is a member, to start while the store is down."""
+        return not (self.has_own_program and self.lease_s)
+
+    @property
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
         """Versions with hooks, by phase, in the form that other members receive."""
         return {str(phase): tuple(sorted(found)) for phase, found in self.steps.items() if found}
 
     @property
     def quarantine_ms(self) -> int:
-        """Duration of the store's quarantine: at least one lease (R16)."""
-        return max(round(self.quarantine_s * 1000), self.store_lease_ms)
+        """Duration of the store's quarantine: at least one lease (R16).
+
+        The program of an ephemeral node goes on after its lease, so waiting for that gains nothing.
+        """
+        return max(round(self.quarantine_s * 1000), 0 if self.ephemeral else self.store_lease_ms)

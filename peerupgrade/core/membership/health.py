@@ -258,6 +258,7 @@ class Prober:
         note = " ".join(note.split())[:_NOTE_CHARS_MAX]
         required = self.supervision is not None or self.probing is None or self.probing.required
         required |= self._judged[0] is not HealthState.HEALTHY
+        required |= self.membership.config.bake_ms > 0  # R50
         return Health(state, note, required, self.restarts)
 
     def _report_change(self, now: float) -> list[Effect]:

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from peerupgrade.core.messages.effects import Effect, Timer
 from peerupgrade.core.messages.timers import Timers
 
+_RETURN_S = 3.0  # for a new connection, an admission and the callbacks
+
 
 @dataclass(slots=True)
 class Lease:
@@ -19,10 +21,15 @@ class Lease:
     duration_s: float
     timers: Timers
     deadline_s: float = 0.0
+    returns_until_s: float = 0.0  # operations wait for the next admission until then
 
     def renew(self, asked_s: float) -> None:
         """Extend the lease; the confirmation was requested at `asked_s`."""
         self.deadline_s = asked_s + self.duration_s
+
+    def expect_return(self, now: float) -> None:
+        """Note that the node is not confirmed, but has no reason to doubt its store."""
+        self.returns_until_s = now + _RETURN_S
 
     def has_lapsed(self, now: float) -> bool:
         """True once the node must be suspended."""

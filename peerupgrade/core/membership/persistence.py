@@ -86,6 +86,11 @@ class Persistence:
         earlier = _with_earlier(state, state.admitted_token)
         return self.save(replace(state, token=token, earlier_tokens=earlier, confirmed=confirmed))
 
+    def forget_record(self) -> list[Effect]:
+        """Begin a new start as a node that has never known a cluster."""
+        self.wanted, self.next_record = replace(self.newest, record=None), None
+        return self.begin_new_start()
+
     def adopt_token(self, token: str) -> list[Effect]:
         """Save the token of an admission that was granted after its process had ended.
 

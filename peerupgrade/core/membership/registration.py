@@ -203,7 +203,7 @@ class Registration:
             if record_mark(view) != self.refused_at:
                 if not self.registered:
                     self.renew = False  # an admission confirms as much as a report
-                return make_admission(facts.config, facts.saved, number)
+                return make_admission(facts.config, facts.saved, number, facts.health)
             return self._report(facts, record, number) if admitted else None
         return self._report(facts, record, number)
 
@@ -215,7 +215,7 @@ class Registration:
             return None
         incarnation = facts.saved.incarnation
         if leave:
-            return Leave(facts.config.id, incarnation, generation)
+            return Leave(facts.config.id, incarnation, generation, facts.config.linger_ms)
         away = replace(self.reported, membership=MembershipState.AWAY)
         return make_report(facts.config, incarnation, generation, away, number)
 
@@ -230,7 +230,9 @@ class Registration:
         saved, config = facts.saved.record, facts.config
         if saved is not None:
             saved = replace(saved, epoch=max(saved.epoch, facts.saved.epoch, facts.epoch))
-        return Attach(self._member(facts, number), saved, config.quarantine_ms, config.scheme)
+        has_lost_nothing = config.is_store_intact and not facts.switch.has_operated
+        quarantine_ms = 0 if has_lost_nothing else config.quarantine_ms
+        return Attach(self._member(facts, number), saved, quarantine_ms, config.scheme)
 
     def _member(self, facts: NodeFacts, number: int) -> Member:
         """Return this node as a member: operating, or on standby."""

@@ -9,10 +9,19 @@ from msgspec import Struct
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Admit, Report
-from peerupgrade.core.model.member import Health, Member, MembershipState
+from peerupgrade.core.model.member import (
+    AWAITS_BAKE,
+    Health,
+    HealthState,
+    Member,
+    MembershipState,
+    is_healthy,
+)
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
+
+_BAKE_LEVEL = 4
 
 
 class Reported(Struct, frozen=True):
@@ -67,6 +76,19 @@ def acknowledged_revision(
     return reported.acknowledged_revision
 
 
+def reported_health(
+    config: NodeConfig, health: Health | None, record: ClusterRecord | None
+) -> Health | None:
+    """Return the health to report, which holds the acting version for older masters (R50)."""
+    if not config.bake_ms or record is None or record.level >= _BAKE_LEVEL:
+        return health
+    if record.floor is None or config.installed <= record.floor or not is_healthy(health):
+        return health
+    if record.bake is not None and record.bake.is_over:
+        return health
+    return Health(HealthState.UNKNOWN, AWAITS_BAKE, required=True)
+
+
 def make_report(
     config: NodeConfig, incarnation: int, generation: str, due: Reported, number: int
 ) -> Report:
@@ -107,10 +129,13 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
         "highest_level": config.highest_level,
         "release": config.release,
         "prepares": config.prepares,
+        "bake_ms": config.bake_ms,
     }
 
 
-def make_admission(config: NodeConfig, saved: PersistedState, number: int) -> Admit:
+def make_admission(
+    config: NodeConfig, saved: PersistedState, number: int, health: Health | None
+) -> Admit:
     """Create a request for admission."""
     return Admit(
         **_announced(config),
@@ -120,6 +145,7 @@ def make_admission(config: NodeConfig, saved: PersistedState, number: int) -> Ad
         generation=saved.record.generation if saved.record else "",
         number=number,
         scheme=config.scheme,
+        health=health if health is not None and health.required else None,
     )
 
 

@@ -34,6 +34,7 @@ from peerupgrade.core.membership.registration import (
     Stray,
     Wait,
 )
+from peerupgrade.core.membership.reports import reported_health
 from peerupgrade.core.membership.switching import (
     OperatingState,
     incompatibility,
@@ -83,7 +84,7 @@ from peerupgrade.core.model.member import CONTRACTED, STILL_RUNNING, Health, Mem
 from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.rules import Rule, rule_text
-from peerupgrade.core.model.versions import Version, same_text
+from peerupgrade.core.model.versions import Behaviour, Version, same_text
 from peerupgrade.core.refusals import VERSION_RULES, replaced_message, version_message
 
 _RETRY_S = (0.1, 2.0)
@@ -93,6 +94,8 @@ _UNCONFIRMED = (
     "the store has not confirmed it since its start; its program runs, because it was a member with"
     " this release when it was last confirmed"
 )
+_FROM_PEER = "the store has not confirmed it since its start; a peer has told it the version"
+_OF_A_LOST_RECORD = (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
 _NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
@@ -135,12 +138,12 @@ class Membership:
     switch: OperatingState = field(default_factory=OperatingState)
     registration: Registration = field(default_factory=Registration)
     announcement: Announcement = NO_ANNOUNCEMENT
+    peer_record: ClusterRecord | None = None  # by gossip, before an ephemeral node was admitted
     _stale: bool = True  # whether `view` must be read again
     _calls: int = 0
     _pending: Request | None = None
     _retries: int = 0
     _stop: bool | None = None  # while stopping: whether to leave the cluster
-    _runs_unconfirmed: bool = False  # the program was told the last known acting version
 
     def __post_init__(self) -> None:
         self.lease = Lease(self.config.lease_s, self.timers)
@@ -209,14 +212,16 @@ class Membership:
 
     @property
     def _may_run_unconfirmed(self) -> bool:
-        return self.state is NodeState.STARTING and may_run_unconfirmed(
-            self.config, self.persisted_state, self.newest_record
-        )
+        if self.state is not NodeState.STARTING:
+            return False
+        if self.peer_record is not None:
+            return not incompatibility(self.config, self.peer_record)
+        return may_run_unconfirmed(self.config, self.persisted_state, self.newest_record)
 
     @property
     def is_unconfirmed(self) -> bool:
         """True while the program runs beside a node that no store has confirmed since its start."""
-        return self._runs_unconfirmed and self._may_run_unconfirmed
+        return self.switch.last is not None and self._may_run_unconfirmed
 
     @property
     def is_program_kept(self) -> bool:
@@ -242,13 +247,15 @@ class Membership:
     def is_patient(self) -> bool:
         """True if the node waits for its store however long that takes, because a program runs."""
         starting = self.state is NodeState.STARTING
-        return not starting or self.config.continues or self._may_run_unconfirmed
+        # A server such as gunicorn ends with all its workers if one of them fails to start.
+        replaces_worker = bool(self.config.linger_ms) and self.persisted_state.record is not None
+        return not starting or self.config.continues or replaces_worker or self._may_run_unconfirmed
 
     @property
     def _confirmed_release(self) -> Version | None:
         """The installed version to persist as that of a member; None: the store must decide."""
         known, registration = self.disk.newest.confirmed, self.registration
-        if self.state is NodeState.STARTING or self.config.has_own_program:
+        if self.state is NodeState.STARTING or not self.config.may_start_unconfirmed:
             return known
         if self._stop or not registration.registered:  # mutant: R20 left
             return None
@@ -321,6 +328,8 @@ class Membership:
     def start(self) -> list[Effect]:
         """Draw the token of this start. It is saved before any request contains it."""
         self.state_since_s = self.now_s
+        if self.config.ephemeral:
+            self.lease.expect_return(self.now_s)
         if (
             self.persisted_state.token
             and self.persisted_state.admitted_token != self.persisted_state.token
@@ -346,6 +355,14 @@ class Membership:
             return effects  # the store need not learn of it
         return effects + self.request_next(now)
 
+    def receive_peer_record(self, record: ClusterRecord) -> list[Effect]:
+        """Learn the acting version from another node, because the store does not answer (R53)."""
+        known = self.peer_record
+        if record.acting is None or (known is not None and not is_same_and_newer(record, known)):
+            return []
+        self.peer_record = record
+        return self._prepare_unconfirmed()
+
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
         """Suspend the node if it was excluded. Its incarnation never operates again (S8)."""
         if (
@@ -355,7 +372,7 @@ class Membership:
         ):
             return []
         self.registration.registered = False
-        effects = self._suspend(NodeState.EXCLUDED, "it was excluded; start it again")
+        effects = self._excluded("it was excluded; start it again")
         return effects + self.request_next(self.now_s)
 
     def receive_replacement(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
@@ -449,9 +466,7 @@ class Membership:
         """Suspend the node once its lease has lapsed (R6)."""
         if not self.registration.registered or not self.lease.has_lapsed(now):  # mutant: R6
             return []
-        self.registration.end()
-        reason = "its lease lapsed before the store confirmed it"
-        return self._suspend(NodeState.SUSPENDED, reason) + self.disk.begin_new_start()
+        return self._start_over("its lease lapsed before the store confirmed it")
 
     # --- the next request -------------------------------------------------------------------------
 
@@ -491,6 +506,8 @@ class Membership:
             return None
         if self._stale or self.view is None:
             return ReadRecord()
+        if not self.config.joins:
+            return None
         return self.registration.next_request(self._facts, self.view, number, self.rng)
 
     @property
@@ -501,7 +518,7 @@ class Membership:
             self.operating,
             self._is_draining,
             self.failure or self.switch.running or self.contracted,
-            self.health,
+            reported_health(self.config, self.health, self.view.record if self.view else None),
             self.preparation,
             self.epoch_seen,
             self.switch,
@@ -627,7 +644,7 @@ class Membership:
         effects.append(
             Emit(EventName.ADMITTED, f"incarnation {reply.incarnation}, {reply.membership}")
         )
-        confirmed = request.installed if serves and not self.config.has_own_program else None
+        confirmed = request.installed if serves and self.config.may_start_unconfirmed else None
         state = self._with_admission(reply.incarnation, request.token)
         state = replace(state, confirmed=confirmed)
         return effects + disk.save(self._with_record(state, record))
@@ -670,11 +687,14 @@ class Membership:
                 self.registration.end()  # the refusal is about an earlier start
                 return self.disk.begin_new_start()
             self.registration.registered = False
-            return self._suspend(NodeState.EXCLUDED, "it was excluded; start it again")
+            return self._excluded("it was excluded; start it again")
+        if reply.rule in _OF_A_LOST_RECORD and self.config.ephemeral:
+            return self._forget_record(reply.view)
         if reply.rule in _NOT_OF_THIS_STORE:
             self.registration.registered = False  # R24: it is not a member of this store
         # A node that has operated waits for admission. Any other node ends with an error.
         patient = self.switch.has_operated or self.registration.admit_again
+        patient |= self.config.ephemeral and self.config.has_own_program  # it may serve already
         state = NodeState.SUSPENDED if patient else NodeState.REFUSED
         announced = self.rule == reply.rule
         effects = self._suspend(state, rule_text(reply.rule), reply.rule)
@@ -691,10 +711,31 @@ class Membership:
         self.registration.end()
         tombstone = reply.tombstone
         if tombstone is not None and tombstone.incarnation == self.incarnation:
-            return self._suspend(
-                NodeState.EXCLUDED, f"excluded by {tombstone.by}: {tombstone.reason}"
-            )
+            return self._excluded(f"excluded by {tombstone.by}: {tombstone.reason}")
         return self._suspend(NodeState.SUSPENDED, "its registration is gone from the store")
+
+    def _excluded(self, reason: str) -> list[Effect]:
+        """End this incarnation. No operator restarts an ephemeral node, so it begins a new one."""
+        if not self.config.ephemeral or self._stop is not None:
+            return self._suspend(NodeState.EXCLUDED, reason)
+        return self._start_over("it was excluded, and joins as a new incarnation")
+
+    def _start_over(self, reason: str) -> list[Effect]:
+        """Give the registration up, and request a new one."""
+        self.registration.end()
+        if self.store_failed_s is None:
+            self.lease.expect_return(self.now_s)
+        return self._suspend(NodeState.SUSPENDED, reason) + self.disk.begin_new_start()
+
+    def _forget_record(self, view: View) -> list[Effect]:
+        """Let an ephemeral node join a cluster that has gone on without its record."""
+        known, stored = self.persisted_state.record, view.record
+        effects: list[Effect] = []
+        if known and stored and known.acting and stored.acting and stored.acting < known.acting:
+            effects.append(Emit(EventName.FELL, f"from {known.acting} to {stored.acting}"))
+        self.registration.end()
+        effects += self._suspend(NodeState.SUSPENDED, "the store has lost the record that it knows")
+        return effects + self.disk.forget_record()
 
     # --- state on disk ----------------------------------------------------------------------------
 
@@ -804,10 +845,12 @@ class Membership:
 
     def _prepare_unconfirmed(self) -> list[Effect]:
         """Run the callbacks for the last known version, if the program may run unconfirmed."""
-        record, is_switching = self.persisted_state.record, self.switch.switching is not None
-        if self.store_failed_s is None or is_switching or self._runs_unconfirmed:
+        record, last = self.persisted_state.record or self.peer_record, self.switch.last
+        if self.store_failed_s is None or self.switch.switching is not None:
             return []
         if not self._may_run_unconfirmed or record is None or record.acting is None:
+            return []
+        if last is not None and last.version == record.acting:
             return []
         return [self.switch.begin_switch(self.now_s, record.acting)]
 
@@ -817,8 +860,9 @@ class Membership:
             return []
         version, self.failure = self.switch.end_switch(), ""
         if self._may_run_unconfirmed and not self.registration.registered:
-            self._runs_unconfirmed, self.reason = True, _UNCONFIRMED
-            return [Emit(EventName.UNCONFIRMED, _UNCONFIRMED)]
+            self.switch.last = Behaviour(version)
+            self.reason = _UNCONFIRMED if self.peer_record is None else _FROM_PEER
+            return [Emit(EventName.UNCONFIRMED, self.reason)]
         if not self._may_operate:
             return []
         record = self.persisted_state.record

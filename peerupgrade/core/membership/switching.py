@@ -44,6 +44,7 @@ class OperatingState:
     draining: bool = False
     running: str = ""  # an operation of the previous version that has not ended for a while
     has_operated: bool = False
+    last: Behaviour | None = None  # the newest that the program was told, even if it has stopped
     raised_revision: int = 0  # of the raise to `version`
     provisional: Version | None = None  # whose provisional behaviour is on as well
     began_s: float = 0.0  # the node's clock at the first attempt to switch to this version
@@ -92,6 +93,7 @@ class OperatingState:
         self.version, self.draining, self.has_operated = version, True, True
         self.running, self.unfinished = "", None
         self.raised_revision, self.provisional = raised_revision, None
+        self.last = Behaviour(version)
         return [Operate(version, ""), Drain(Behaviour(version), self.attempt)]
 
     def behave(self, provisional: Version | None) -> list[Effect]:
@@ -99,6 +101,7 @@ class OperatingState:
         if self.version is None or provisional == self.provisional:
             return []
         self.provisional, self.draining = provisional, True
+        self.last = Behaviour(self.version, provisional)
         self.attempt += 1
         return [Drain(Behaviour(self.version, provisional), self.attempt)]
 
@@ -163,8 +166,7 @@ def may_run_unconfirmed(
     """
     progress = state.turn_progress
     return (  # mutant: R20 release
-        not config.has_own_program
-        and not config.lease_s
+        not config.lease_s
         and state.confirmed == config.installed
         and newest is not None
         and not (progress is not None and progress.is_out_of_service)

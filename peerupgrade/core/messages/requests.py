@@ -16,7 +16,7 @@ from msgspec import Struct
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import Health, Member, MembershipState
-from peerupgrade.core.model.record import ClusterRecord, Downgrade, Repartition
+from peerupgrade.core.model.record import Bake, ClusterRecord, Downgrade, Repartition
 from peerupgrade.core.model.rollout import Rollout, TurnProgress
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
@@ -84,6 +84,8 @@ class Admit(Struct, frozen=True):
     highest_level: int = LOWEST_LEVEL
     release: str = ""  # of peerupgrade
     prepares: bool = False  # whether it has a prepare step
+    bake_ms: int = 0  # as for `Member`
+    health: Health | None = None  # so that no raise begins before its first report (R33)
 
 
 class Report(Struct, frozen=True):
@@ -111,11 +113,16 @@ class Report(Struct, frozen=True):
 
 
 class Leave(Struct, frozen=True):
-    """Remove a member at its own request."""
+    """Remove a member at its own request.
+
+    With `linger_ms`, it stays on standby under a last lease of that length, so that the acting
+    version cannot rise before a successor has taken its place (R52).
+    """
 
     id: str
     incarnation: int
     generation: str
+    linger_ms: int = 0
 
 
 class Exclude(Struct, frozen=True):
@@ -190,6 +197,16 @@ class SetFreezes(Struct, frozen=True):
 
     revision: int
     freezes: tuple[Freeze, ...]
+    kind: str
+    by: str
+    reason: str
+
+
+class SetBake(Struct, frozen=True):
+    """End the bake time early; attributes as for `SetRollout`."""
+
+    revision: int
+    bake: Bake
     kind: str
     by: str
     reason: str
@@ -360,6 +377,7 @@ ControlRequest: TypeAlias = (
     | SetRollout
     | SetDowngrade
     | SetFreezes
+    | SetBake
     | SetRepartition
     | TakeSlot
     | ReturnSlot
@@ -542,6 +560,7 @@ OperatorRequest: TypeAlias = (
     | SetRollout
     | SetDowngrade
     | SetFreezes
+    | SetBake
     | SetRepartition
     | TakeSlot
     | ReturnSlot

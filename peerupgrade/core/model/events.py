@@ -14,6 +14,7 @@ class EventName(Described):
     ON_STANDBY = "on standby", "This node is a member, but cannot serve yet."
     ATTACHED = "attached", "This node has reported its persisted state to a store that changed."
     SUPERSEDED = "superseded", "Another process has taken the place of this node."
+    FELL = "acting version fell", "The store has lost a raise, and nobody restored it in time."
     OPERATES = "operates", "This node operates at a version."
     SUSPENDED = "suspended", "This node does not operate; the detail says why."
     DISK_FAILED = "disk failed", "The state of this node could not be saved."

@@ -20,6 +20,7 @@ class HistoryKind(Described):
     RELEASED = "released", "An operator has released the hold."
     FROZEN = "frozen", "An operator has added a freeze."
     UNFROZEN = "unfrozen", "An operator has removed a freeze."
+    BAKE_ENDED = "bake ended", "An operator has ended the bake time early."
     PAUSED = "paused", "An operator has paused data conversion."
     RESUMED = "resumed", "An operator has resumed data conversion."
     PARKED = "parked:", "An operator has retried, skipped or deleted parked records."

@@ -78,6 +78,7 @@ class Member(Struct, frozen=True):
     highest_level: int = LOWEST_LEVEL
     release: str = ""  # of peerupgrade, for people
     prepares: bool = False  # whether it has a prepare step
+    bake_ms: int = 0  # the bake time that it asks for (R50)
     number: int = 0  # of its latest request; older ones that arrive late are refused
     verification: int = 0  # id of the quarantine in which it last attached
     joined_at_ms: int = 0
@@ -101,6 +102,9 @@ _ROLLOUT = "rollout "
 
 # Each begins the `failure` of a member whose callbacks have succeeded.
 STILL_RUNNING, CONTRACTED = "waits for ", "misses what was removed by "
+
+# The note of a healthy program that holds the acting version for masters that know no bake time.
+AWAITS_BAKE = "it waits for its bake_s, which needs a master with protocol level 4"
 
 
 def slot_owner(rollout_id: str) -> str:
@@ -137,6 +141,7 @@ class Tombstone(Struct, frozen=True):
     by: str
     reason: str
     at_ms: int
+    by_lease: bool = False  # whether the master excluded it because its lease had ended
 
 
 def is_healthy(health: Health | None) -> bool:

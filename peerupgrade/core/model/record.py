@@ -81,6 +81,15 @@ class Probation(Struct, frozen=True):
     is_over: bool = False
 
 
+class Bake(Struct, frozen=True):
+    """The time for which all members must have the next version; see `core/raising/bake.py`."""
+
+    version: Version
+    began_at_ms: int
+    ends_at_ms: int
+    is_over: bool = False
+
+
 class Repartition(Struct, frozen=True):
     """A change of the number of partitions; see `core/raising/repartition.py`.
 
@@ -143,6 +152,7 @@ class ClusterRecord(Struct, frozen=True):
     repartition: Repartition | None = None
     # Era and members' revision of the last exclusion, if there are partitions; see `store/fence`.
     exclusion: tuple[int, int] = (0, 0)
+    bake: Bake | None = None
 
     @property
     def era(self) -> int:

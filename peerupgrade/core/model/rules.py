@@ -85,6 +85,7 @@ class Rule(Described):
     )
     STEP_HAS_RUN = "step_has_run", "Hooks of the program have run that cannot be undone."
     NO_HOLD = "no_hold", "No hold is set."
+    NO_BAKE = "no_bake", "No bake time is running."
     NO_FREEZE = "no_freeze", "There is no such freeze."
     PERIOD_OVER = "period_over", "The period has ended already."
     NO_PAUSE = "no_pause", "Nothing is paused."

@@ -16,7 +16,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from difflib import get_close_matches
 from functools import cached_property, lru_cache
 
 from packaging.version import InvalidVersion
@@ -39,10 +40,12 @@ class Scheme:
     Attributes:
         name: `pep440`, `semver`, `calver`, `debian` or `list`.
         releases: for `list`, all versions, oldest first.
+        are_changes: whether they are the setting `changes`, which may be empty.
     """
 
     name: str = "pep440"
     releases: tuple[str, ...] = ()
+    are_changes: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
         """Validate the scheme.
@@ -55,7 +58,7 @@ class Scheme:
                 f"unknown version_scheme {self.name!r}", hint=f"use one of {', '.join(SCHEMES)}"
             )
         if self.name == LIST:
-            _check_list(self.releases)
+            _check_list(self.releases, "changes" if self.are_changes else "version_list")
 
     @cached_property
     def text(self) -> str:
@@ -69,6 +72,15 @@ class Scheme:
             text: Version(_number(at), text) for at, text in enumerate(releases, dropped + 1)
         }
         return {"0": Version(_number(0), "0"), **versions}
+
+    @property
+    def ends(self) -> tuple[str, str]:
+        """The oldest version that a program with this list supports, and the newest one.
+
+        After dropped entries, the first remaining one must be active: their gates are gone.
+        """
+        dropped, releases = _places(self.releases)
+        return (releases[0] if dropped else "0"), (releases[-1] if releases else "0")
 
     @property
     def warning(self) -> str:
@@ -118,6 +130,10 @@ class Scheme:
         return versions
 
     def _unreadable(self, text: str) -> VersionError:
+        if self.are_changes:
+            close = get_close_matches(text, self.releases, n=1)
+            hint = f"did you mean {close[0]!r}?" if close else "append it to the setting changes"
+            return VersionError(f"there is no change {text!r}", hint=hint)
         if self.name == LIST:
             return VersionError(
                 f"version {text!r} is not in version_list",
@@ -149,7 +165,7 @@ def parse_scheme(text: str) -> Scheme:
         ConfigError: this release does not know the scheme.
     """
     name, *releases = text.splitlines() or [""]
-    return Scheme(name, tuple(releases))
+    return Scheme(name, tuple(releases), are_changes=name == LIST and not releases)
 
 
 def are_compatible(scheme: str, other: str) -> bool:
@@ -161,6 +177,14 @@ def are_compatible(scheme: str, other: str) -> bool:
     first = max(dropped, others_dropped)
     pairs = list(zip(releases[first - dropped :], others[first - others_dropped :], strict=False))
     return name == other_name and bool(pairs) and all(one == same for one, same in pairs)
+
+
+def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
+    """Return the first position at which two lists differ, and the entry of each there."""
+    lists = (_places(text.splitlines()[1:]) for text in (scheme, other))
+    ours, theirs = (dict(enumerate(releases, dropped + 1)) for dropped, releases in lists)
+    found = ((at, one, theirs[at]) for at, one in ours.items() if theirs.get(at, one) != one)
+    return next(found, None)
 
 
 def latest_scheme(scheme: str, other: str) -> str:
@@ -179,24 +203,28 @@ def _places(listed: Sequence[str]) -> tuple[int, Sequence[str]]:
     return (int(found[1]), listed[1:]) if found else (0, listed)
 
 
-def _check_list(releases: tuple[str, ...]) -> None:
+def _check_list(releases: tuple[str, ...], setting: str) -> None:
     hint = "list each version once, one per line, oldest first"
-    if not releases:
+    if setting == "changes":
+        hint = "name each change once, oldest first, with letters, digits, '-', '_' and '.'"
+        if releases and not _places(releases)[1]:
+            raise ConfigError("all changes are dropped", hint="keep the newest active one")
+    elif not releases:
         raise ConfigError("version_list is empty", hint=hint)
     seen: set[str] = set()
     for text in _places(releases)[1]:
         if text in seen:
-            raise ConfigError(f"version_list contains {text!r} twice", hint=hint)
+            raise ConfigError(f"{setting} contains {text!r} twice", hint=hint)
         is_version = _LISTABLE.fullmatch(text) and not _DROPPED.fullmatch(text) and text != "0"
         if not is_version or len(text) > VERSION_CHARS_MAX:
             raise ConfigError(
-                f"version_list contains {text[:VERSION_CHARS_MAX]!r}, which is no version",
+                f"{setting} contains {text[:VERSION_CHARS_MAX]!r}, which is no version",
                 hint=hint,
             )
         seen.add(text)
     if sum(len(text) + 1 for text in releases) > _LIST_CHARS_MAX:
         raise ConfigError(
-            f"version_list is longer than {_LIST_CHARS_MAX:,} characters",
+            f"{setting} is longer than {_LIST_CHARS_MAX:,} characters",
             hint="replace its oldest lines by their number, such as 400-dropped, on all nodes",
         )
 

@@ -3,6 +3,7 @@
 Theory of operation: a raise consists of these commits. Each one is in the store before the next
 begins, so the next master can continue at any point.
 
+    baked      if members ask for a bake time; see `bake`
     floor      admission floor := target; older nodes are no longer admitted, and every
                member acknowledges it
     probation  if the rollout asks for one; see `probation`
@@ -33,6 +34,7 @@ from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.raising.bake import due_bake
 from peerupgrade.core.raising.blockers import (
     conversion_blockers,
     forming_blockers,
@@ -66,6 +68,9 @@ class DecisionKind(Described):
     HOLD_ENDED = "hold ended", "The time of a hold is over."
     BEGAN = "upgrade began", "A member has a newer version than the cluster acts at."
     WITHDRAWN = "upgrade withdrawn", "No member has the newer version any longer."
+    BAKE_BEGAN = "bake began", "All members have the next version, and its bake time runs."
+    BAKED = "baked", "The bake time is over; the acting version will rise."
+    BAKE_VOID = "bake void", "An older release has joined, or a program is unhealthy."
     FLOOR = "floor", "Older nodes are no longer admitted, because the acting version will rise."
     FLOOR_WITHDRAWN = "floor withdrawn", "The raise was given up, for example because of a hold."
     PROBATION = (
@@ -144,6 +149,7 @@ class MasterKnowledge(Struct, frozen=True):
         audited: collections in which a complete scan since then has found no older record.
         data_durable: the replicas have everything that was written until the end of these scans.
         moved: all records have left the previous layout.
+        since_ms: the store's clock when this mastership first read it.
     """
 
     durable: bool = True
@@ -153,6 +159,7 @@ class MasterKnowledge(Struct, frozen=True):
     audited: frozenset[str] = frozenset()
     data_durable: bool = False
     moved: bool = False
+    since_ms: int = 0
 
 
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
@@ -174,7 +181,9 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         return Decision(DecisionKind.HOLD_ENDED, replace(record, hold=None))
     if record.acting is None:
         return _form(snapshot, record, now_ms)
-    change = _continue_repartition(snapshot, record, knowledge) if record.repartition else None
+    change = _track_bake(snapshot, record, now_ms, knowledge)
+    if change is None and record.repartition:
+        change = _continue_repartition(snapshot, record, knowledge)
     if change is not None or record.is_closed:  # writes wait for it
         return change
     if record.downgrade is not None:
@@ -199,6 +208,18 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
     return Decision(
         DecisionKind.FORMED, _with_lowest_supported(formed, snapshot), _inputs(snapshot)
     )
+
+
+def _track_bake(
+    snapshot: Snapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
+) -> Decision | None:
+    bake = due_bake(snapshot, now_ms, knowledge.since_ms)
+    if bake == record.bake:
+        return None
+    kind = DecisionKind.BAKE_VOID
+    if bake is not None:
+        kind = DecisionKind.BAKED if bake.is_over else DecisionKind.BAKE_BEGAN
+    return Decision(kind, replace(record, bake=bake), _inputs(snapshot))
 
 
 def _continue_downgrade(
@@ -247,6 +268,8 @@ def _continue_repartition(
 
 def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     """Return the record without what the lost writes may have made untrue."""
+    if record.bake is not None:  # R50: it may have lost a member with an older release
+        record = replace(record, bake=None)
     # mutant: R13v
     if not has_settled(snapshot):  # R13: a member that was cut off during the raise has attached
         record = replace(record, settled_revision=0)
@@ -316,7 +339,7 @@ def _continue_raise(
             return None
         return Decision(DecisionKind.PREPARED, replace(record, prepared=target))
     record = with_announced_hooks(record, snapshot)  # members may have joined since
-    raised = replace(record, acting=target, prepared=target, probation=None)
+    raised = replace(record, acting=target, prepared=target, probation=None, bake=None)
     return Decision(
         DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
     )

@@ -39,6 +39,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.bake import bake_blockers
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
@@ -125,6 +126,7 @@ def _raise_blockers(
     yield from _settle_blockers(snapshot, candidates)
     yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
+    yield from bake_blockers(snapshot, now_ms)  # mutant: R50
     target = _target(snapshot, record)
     if MembershipState.SERVING not in map(attrgetter("membership"), snapshot.members.values()):
         yield cluster.no_serving_member(record)

@@ -93,7 +93,11 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     least = record.floor if known is None else known.installed
     if changed.installed < least:
         return True
-    if changed.lease_ms and (known is None or known.incarnation != changed.incarnation):
+    if changed.lease_ms and (known is None or _lease_of(known) != _lease_of(changed)):
         return True  # the end of its lease may be the next deadline
     speaks_more = known is not None and known.highest_level < changed.highest_level
     return record.upgrade is None and (speaks_more or changed.installed > record.acting)
+
+
+def _lease_of(member: Member) -> tuple[int, int]:
+    return member.incarnation, member.lease_ms

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from peerupgrade.core.model.holds import Freeze
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
 
@@ -31,6 +32,23 @@ def frozen(freeze: Freeze) -> Blocker:
         freeze.begins_at_ms,
         f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}",
         f"wait until it ends; or: peerupgrade freeze remove '{freeze.period}'",
+    )
+
+
+@reason("Wait, or `peerupgrade bake end`.", Trait.IN_PROGRESS)
+def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms: int) -> Blocker:
+    """All members must have the next version for `bake_s` first (R50)."""
+    if bake is None:
+        since_ms = record.upgrade.started_at_ms if record.upgrade is not None else 0
+        evidence = f"the bake time of {version} begins when all members serve and are healthy"
+        return Blocker(bake_time.code, "", since_ms, evidence, "wait for them")
+    left_s = max(0, -(-(bake.ends_at_ms - now_ms) // 1000))
+    return Blocker(
+        bake_time.code,
+        "",
+        bake.began_at_ms,
+        f"{version} becomes active in {left_s} s; until then, {record.acting} can return",
+        "wait; or, to activate it now: peerupgrade bake end",
     )
 
 

@@ -27,6 +27,8 @@ from peerupgrade.core.model.versions import same_text
 from peerupgrade.core.store.state import Transaction
 
 TOMBSTONE_MS = 30 * 24 * 3600 * 1000  # longer than any lease or outage
+# A node whose lease has ended gives up its incarnation by itself, and containers die often.
+_BY_LEASE_MS = 3600 * 1000
 _SEEDS = 6  # some may be unreachable
 
 
@@ -80,10 +82,11 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
     if level_rule:
         return Refused(level_rule, tx.view)
-    known = state.members.get(request.id)
+    holder = state.members.get(request.id)
+    known = holder if holder and holder.token in (request.token, *request.earlier_tokens) else None
     # mutant: name
-    if known is not None and known.token not in (request.token, *request.earlier_tokens):
-        return Refused(Rule.NAME_TAKEN, tx.view, other=known)
+    if holder is not None and known is None and not tx.has_freed_name(holder):
+        return Refused(Rule.NAME_TAKEN, tx.view, other=holder)
     if known is not None and known.token == request.token and request.number <= known.number:
         return Conflict(tx.view)
     tombstone = state.excluded.get(request.id)
@@ -99,7 +102,7 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     tx.keep_scheme(request.scheme)
     member = _admitted_member(tx, request, known, entry.membership)
     state.excluded.pop(request.id, None)  # a later incarnation has taken the name
-    tx.replace_member(known, member)
+    tx.replace_member(holder, member)
     acknowledged = member.acknowledged_revision
     return Admitted(member.incarnation, member.membership, entry.rule, acknowledged, tx.view)
 
@@ -134,7 +137,7 @@ def _admitted_member(
         operating_revision=known.operating_revision if keeps_state and known else 0,
         failure=known.failure if keeps_state and known else "",
         turn_progress=known.turn_progress if known else None,
-        health=known.health if keeps_state and known else None,
+        health=(known.health if keeps_state and known else request.health),
         preparation=known.preparation if keeps_state and known else None,
         number=request.number,
         lease_ms=request.lease_ms,
@@ -149,6 +152,7 @@ def _admitted_member(
         highest_level=request.highest_level,
         release=request.release,
         prepares=request.prepares,
+        bake_ms=request.bake_ms,
         joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
         changed_at_ms=tx.now_ms,
         health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,
@@ -213,7 +217,18 @@ def leave(tx: Transaction, request: Leave) -> Reply:
     known = tx.state.members.get(request.id)
     if known is None or known.incarnation != request.incarnation:
         return NotMember(tx.view)
-    tx.remove_member(request.id)
+    if request.linger_ms:
+        lingering = replace(
+            known,
+            membership=MembershipState.STANDBY,
+            operating=None,
+            lease_ms=request.linger_ms,
+            lease_until_ms=tx.now_ms + request.linger_ms,
+            changed_at_ms=tx.now_ms,
+        )
+        tx.put_member(lingering)
+    else:
+        tx.remove_member(request.id)
     tx.add_history(HistoryKind.LEFT, request.id, f"installed {known.installed}", record)
     return Done(tx.view)
 
@@ -240,11 +255,17 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     for old in [
         tombstone
         for tombstone in state.excluded.values()
-        if tx.now_ms - tombstone.at_ms > TOMBSTONE_MS
+        if tx.now_ms - tombstone.at_ms > (_BY_LEASE_MS if tombstone.by_lease else TOMBSTONE_MS)
     ]:
         del state.excluded[old.id]
     state.excluded[request.id] = Tombstone(
-        request.id, known.incarnation, known.token, request.by, request.reason, tx.now_ms
+        request.id,
+        known.incarnation,
+        known.token,
+        request.by,
+        request.reason,
+        tx.now_ms,
+        by_lease=bool(request.token),
     )
     tx.broadcasts.append(MemberExcluded(request.id, known.incarnation))
     why = f"{request.id}: {request.reason}"

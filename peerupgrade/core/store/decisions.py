@@ -17,6 +17,7 @@ from peerupgrade.core.messages.requests import (
     Claim,
     Commit,
     ReleaseHold,
+    SetBake,
     SetDowngrade,
     SetFreezes,
     SetHold,
@@ -51,7 +52,7 @@ def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
 
 
 def write_command(
-    tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetRepartition
+    tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
 ) -> Reply:
     """Write an operator's command, unless the record has changed since the operator's decision."""
     record = tx.state.record
@@ -63,6 +64,8 @@ def write_command(
         new = replace(record, rollout=request.rollout)
     elif isinstance(request, SetFreezes):
         new = replace(record, freezes=request.freezes)
+    elif isinstance(request, SetBake):
+        new = replace(record, bake=request.bake)
     elif isinstance(request, SetRepartition):
         new = replace(record, repartition=request.repartition)
     else:

@@ -78,7 +78,9 @@ def _attach_refusal(tx: Transaction, member: Member, known: Member | None) -> Re
         if member.number <= known.number:
             return Conflict(tx.view)
     elif known is not None and known.incarnation > member.incarnation:
-        return Refused(Rule.NAME_TAKEN, tx.view, other=known)
+        is_new_start = member.membership is MembershipState.STANDBY
+        if not (is_new_start and tx.has_freed_name(known)):
+            return Refused(Rule.NAME_TAKEN, tx.view, other=known)
     if tombstone is not None and _is_excluded(member, tombstone):  # mutant: S8
         return Refused(Rule.EXCLUDED, tx.view, tombstone=tombstone)
     return None

@@ -280,6 +280,13 @@ class Transaction:
             }
         )
 
+    def has_freed_name(self, known: Member) -> bool:
+        """True if the lease of a member has ended, so that another node may take its name (R51).
+
+        During its upgrade, the rollout and the slot still need the member.
+        """
+        return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
+
     def health_since_ms(self, known: Member, health: Health | None) -> int:
         """Return since when a member's health has had its state; the message does not matter."""
         before, now = known.health, health

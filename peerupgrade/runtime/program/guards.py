@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -23,6 +24,14 @@ class _Operation:
 
 
 _current: ContextVar[_Operation | None] = ContextVar("peerupgrade_operation", default=None)
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return the event loop of this thread; None in synchronous code."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
 
 
 class Guards:
@@ -53,7 +62,7 @@ class Guards:
     @contextmanager
     def running(self, behaviour: Behaviour, name: str = "") -> Iterator[None]:
         """Count one operation while the context lasts."""
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._now_s()
         outer, operation = _current.get(), _Operation(self, behaviour, name, now_s)
         self._operations[operation] = None
         _current.set(operation)
@@ -63,11 +72,14 @@ class Guards:
             operation.is_running = False
             del self._operations[operation]
             _current.set(outer)  # `reset` would fail if another task ends the operation
-            if self._loop in (None, asyncio.get_running_loop()):
+            if self._loop is None or self._loop is running_loop():
                 self._changed.set()
             else:
                 with suppress(RuntimeError):  # the node has ended, and its loop, too
                     self._loop.call_soon_threadsafe(self._changed.set)
+
+    def _now_s(self) -> float:
+        return time.monotonic() if self._loop is None else self._loop.time()
 
     def are_drained(self, keep: Behaviour | None) -> bool:
         """True if only operations with the behaviour `keep` are in progress."""
@@ -88,7 +100,7 @@ class Guards:
         """
         for one in tuple(self._operations):
             if one.behaviour != keep:
-                age_s = asyncio.get_running_loop().time() - one.began_s
+                age_s = self._now_s() - one.began_s
                 minutes = round(age_s / 60)
                 age = f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"
                 return (

@@ -122,7 +122,8 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Attach.quarantine_ms, Attach.scheme,
         Commit.kind, MasterHeartbeat.ttl_ms, Failed.reason, Failed.hint,
         NodeConfig.scheme, Membership.failure, Membership.contracted, Persistence.failures,
-        Master._awaited, Master._since_ms,
+        Master._awaited, Master._since_ms, Member.bake_ms, Admit.bake_ms,
+        NodeConfig.bake_ms, NodeConfig.linger_ms,
     ),
     # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
     # that never differ, shared data and slots (there are none), and what the fingerprint adds in
@@ -167,7 +168,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Registration.refused_at,
         Persistence.saved, Persistence.rng, Persistence.timers,
         OperatingState.attempt, OperatingState.failures, OperatingState.raised_revision,
-        OperatingState.running,
+        OperatingState.running, OperatingState.last,
         OperatingState.began_s, OperatingState.operates_since_s,
         Mastership.node_id, Mastership.servers, Mastership.ttl_s, Mastership.rng,
         Mastership.timers, Mastership.deadline_s, Mastership.quorum_lost_since_s,

@@ -248,6 +248,13 @@ local function lease_until(lease_ms)
   return lease_ms == '0' and '0' or text(now_ms + lease_ms)
 end
 
+-- R51: true if the lease of a member has ended, so that another node may take its name. During its
+-- upgrade, the rollout and the slot still need the member.
+local function has_freed_name(known)
+  return known.lease_ms ~= '0' and now_ms >= tonumber(known.lease_until_ms)
+    and not slot_of(known.id)
+end
+
 -- Returns since when a member's health has had its state; the message does not matter.
 local function health_since(known, health)
   local same = health_state(known.health) == health_state(health)

@@ -21,7 +21,7 @@ local proven = known and known.token == request.token
 for _, earlier in ipairs(cjson.decode(request.earlier_tokens)) do
   proven = proven or (known and known.token == earlier)
 end
-if known and not proven then
+if known and not proven and not has_freed_name(known) then
   return refused('name_taken', found)
 end
 if known and known.token == request.token and is_late(request, known) then
@@ -50,14 +50,15 @@ local function standby_rule()
 end
 
 local rule = standby_rule()
-local never_operated = known and known.membership == 'standby' and request.generation == ''
+local is_member = known and proven
+local never_operated = is_member and known.membership == 'standby' and request.generation == ''
 if rule == 'installed_below_acting' and never_operated then
   remove_member(request.id) -- it was on standby until the acting version was known
   return refused(rule)
 end
 -- These rules stop applying by themselves, so even a new node waits on standby.
 local waits = rule == 'forming' or rule == 'downgrade_unconfirmed'
-if rule ~= '' and not waits and not known then
+if rule ~= '' and not waits and not is_member then
   return refused(rule)
 end
 
@@ -90,8 +91,8 @@ replace_member(known, {
   operating_revision = keeps and known.operating_revision or '0',
   delays_ms = '[0,0]',
   failure = keeps and known.failure or '',
-  turn_progress = known and known.turn_progress or '',
-  health = keeps and known.health or '',
+  turn_progress = is_member and known.turn_progress or '',
+  health = keeps and known.health or request.health,
   preparation = keeps and known.preparation or '',
   number = request.number,
   lease_ms = request.lease_ms,
@@ -106,6 +107,7 @@ replace_member(known, {
   highest_level = request.highest_level,
   release = request.release,
   prepares = request.prepares,
+  bake_ms = request.bake_ms,
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),

@@ -168,7 +168,8 @@ else
   mark_unverified()
   if again and is_late(joining, known) then
     return reply('conflict')
-  elseif not again and known and tonumber(known.incarnation) > tonumber(joining.incarnation) then
+  elseif not again and known and tonumber(known.incarnation) > tonumber(joining.incarnation)
+    and not (joining.membership == 'standby' and has_freed_name(known)) then
     return refused('name_taken', found)
   elseif is_excluded() then
     return refused('excluded', nil, excluded_start)

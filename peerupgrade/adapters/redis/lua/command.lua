@@ -1,4 +1,5 @@
--- command: starts or changes a rollout, requests a downgrade or a repartition, or changes the freezes.
+-- command: starts or changes a rollout, requests a downgrade or a repartition, changes the freezes,
+-- or ends the bake time.
 --
 -- Refuses if the record has changed since the operator's decision (R2).
 if not record or record.identity ~= identity then
@@ -12,6 +13,7 @@ write({
   rollout = request.rollout,
   downgrade = request.downgrade,
   freezes = request.freezes,
+  bake = request.bake,
   repartition = request.repartition,
 }, request.kind, request.by, request.reason)
 return reply('done')

@@ -6,6 +6,7 @@
 -- refuses if the store is unverified, a newer mastership has begun (R1) or the lease was renewed
 -- (R2).
 local TOMBSTONE_MS = 30 * 24 * 3600 * 1000 -- longer than any lease or outage
+local BY_LEASE_MS = 3600 * 1000 -- such a node ends its incarnation by itself
 if not record or (record.identity ~= identity and quarantined()) then
   return reply('unverified') -- R16
 end
@@ -35,7 +36,8 @@ end
 remove_member(request.id)
 local tombstones = redis.call('HGETALL', EXCLUDED)
 for i = 1, #tombstones, 2 do
-  if now_ms - cjson.decode(tombstones[i + 1]).at_ms > TOMBSTONE_MS then
+  local old = cjson.decode(tombstones[i + 1])
+  if now_ms - old.at_ms > (old.by_lease == '1' and BY_LEASE_MS or TOMBSTONE_MS) then
     redis.call('HDEL', EXCLUDED, tombstones[i])
   end
 end
@@ -46,6 +48,7 @@ redis.call('HSET', EXCLUDED, request.id, cjson.encode({
   by = request.by,
   reason = request.reason,
   at_ms = text(now_ms),
+  by_lease = request.token ~= '' and '1' or '',
 }))
 publish(RECORD_CHANNEL, {kind = 'excluded', id = request.id, incarnation = known.incarnation})
 local why = request.id .. ': ' .. request.reason

@@ -1,4 +1,5 @@
 -- leave: removes a member at its own request. Refuses any incarnation but the registered one.
+-- A member that lingers stays on standby under a last lease (R52).
 if not record or request.generation ~= record.generation then
   return reply('unverified')
 end
@@ -6,6 +7,13 @@ local _, known = member(request.id)
 if not known or known.incarnation ~= request.incarnation then
   return reply('not_member', '')
 end
-remove_member(request.id)
+if request.linger_ms == '0' then
+  remove_member(request.id)
+else
+  known.membership, known.operating, known.operating_key = 'standby', '', ''
+  known.lease_ms, known.lease_until_ms = request.linger_ms, lease_until(request.linger_ms)
+  known.changed_at_ms = text(now_ms)
+  put_member(known)
+end
 add_history('left', request.id, 'installed ' .. known.installed, record.acting)
 return reply('done')

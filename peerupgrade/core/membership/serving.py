@@ -1,0 +1,71 @@
+"""What the program of a node may do while the node itself does not operate.
+
+Theory of operation: a node operates only while the store confirms it (R6, R20), and all rules about
+operating nodes rely on that. An application should outlive its store, though. So in two cases the
+program serves *unconfirmed*: at the version that it had last, and without writing shared data.
+
+    a restarted member   It has no lease and has not left, so it has blocked every raise since.
+    an ephemeral node    Whenever it is not confirmed, unless it knows that its release does not fit
+                         (R53). If it has never learned a version, its gates have no answer.
+
+The second case trades a guarantee for availability. An ephemeral node that cannot reach a working
+store is forgotten after its lease, so a raise can pass it while it serves (R6, R19). If its release
+is older, that takes a whole bake time (R50).
+"""
+
+from __future__ import annotations
+
+from peerupgrade.core.membership.session import Membership, NodeState
+from peerupgrade.core.membership.switching import incompatibility
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.versions import Behaviour, Version
+
+# Of an operation that began before its node knew the acting version.
+UNKNOWN = Behaviour(Version("", ""))
+
+_UNCONFIRMED_STATES = (NodeState.STARTING, NodeState.STANDBY, NodeState.SUSPENDED)
+# These rules are about the state of the store, and say nothing against the node's release.
+_HARMLESS_RULES = ("", Rule.FORMING, Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
+
+
+def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
+    """Return the behaviour of an operation that begins now; None if none may begin."""
+    if membership.operating is not None and not membership.lease.has_lapsed(now):
+        return Behaviour(membership.operating, membership.provisional)
+    if membership.is_unconfirmed or _chooses_availability(membership):
+        return last_behaviour(membership) or UNKNOWN
+    return None
+
+
+def last_behaviour(membership: Membership) -> Behaviour | None:
+    """Return what gates answer from when the node does not operate; None if it never did.
+
+    An open gate closes only if the node has learned of a downgrade or a withdrawn probation.
+    """
+    last, record = membership.switch.last, membership.newest_record
+    if last is None or record is None or record.acting is None:
+        return last
+    is_taken_back = record.probation is None and record.acting != last.provisional
+    return Behaviour(min(last.version, record.acting), None if is_taken_back else last.provisional)
+
+
+def is_returning(membership: Membership, now: float) -> bool:
+    """True for the moment that a node needs to be admitted again, as after its process was frozen.
+
+    An operation should wait for that, instead of failing or using an outdated version.
+    """
+    is_undecided = membership.state in _UNCONFIRMED_STATES and membership.rule in _HARMLESS_RULES
+    return is_undecided and now < membership.lease.returns_until_s
+
+
+def _chooses_availability(membership: Membership) -> bool:
+    if not membership.config.ephemeral:
+        return False
+    if membership.state not in (*_UNCONFIRMED_STATES, NodeState.OPERATING):
+        return False
+    stored = membership.view.record if membership.view is not None else None
+    known = [
+        one for one in (stored, membership.record, membership.peer_record) if one and one.acting
+    ]
+    is_unfit = any(incompatibility(membership.config, record) for record in known[:1])
+    return membership.rule in _HARMLESS_RULES and not is_unfit  # mutant: R53
