@@ -42,7 +42,15 @@ from peerupgrade.core.messages.inputs import ContractedEarly
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.integrations.alembic_commands import CONTRACT, DUE, EXPAND, label, phases, recorded
+from peerupgrade.integrations.alembic_commands import (
+    CONTRACT,
+    DUE,
+    EXPAND,
+    FENCE_TABLE,
+    label,
+    phases,
+    recorded,
+)
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
@@ -51,7 +59,7 @@ from peerupgrade.runtime.program.hook_callbacks import StepContext
 Backfill: TypeAlias = Callable[[Connection, Any, int], Any]
 
 _FENCE = sa.Table(
-    "peerupgrade_fence",
+    FENCE_TABLE,
     sa.MetaData(),
     sa.Column("cluster", sa.String(128), primary_key=True),
     sa.Column("epoch", sa.BigInteger, nullable=False),

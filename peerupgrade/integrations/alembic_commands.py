@@ -11,125 +11,310 @@ others still have the earlier release. So the command then
 
 `alembic downgrade` does not revert contractions that are only marked. `alembic check` and
 `alembic revision --autogenerate` ignore the tables of peerupgrade.
+
+Theory of operation: Alembic loads its plugins in every project of an environment, with any release
+of SQLAlchemy, and has no hook for its commands. So `setup` wraps one public method,
+`MigrationContext.run_migrations`. Only if the project has a revision of ours does the wrapper take
+a lock, and replace three private methods of that command's `ScriptDirectory` object. Any other
+project runs as if peerupgrade were absent, unless its database shows that a later release of the
+project has such revisions.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from functools import wraps
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from functools import cache, partial, wraps
+from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import Column, Connection, MetaData, String, Table, inspect, select, text
+from sqlalchemy import Column, MetaData, String, Table, inspect, select
 from sqlalchemy.schema import CreateTable
 
 from peerupgrade.errors import ConfigError
 
 if TYPE_CHECKING:  # this module is loaded while Alembic is
     from alembic.operations.ops import UpgradeOps
-    from alembic.runtime.migration import RevisionStep, StampStep
+    from alembic.runtime.migration import MigrationContext, RevisionStep, StampStep
     from alembic.runtime.plugins import Plugin
     from alembic.script import Script, ScriptDirectory
-    from alembic.util import PriorityDispatchResult
+    from sqlalchemy import Connection
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
 EXPAND, CONTRACT = "expand", "contract"
 DUE = "due"  # phase of a contraction that the cluster has not run yet
-_LOCK = "SELECT pg_advisory_xact_lock(hashtext('peerupgrade_revisions'))"
+FENCE_TABLE = "peerupgrade_fence"
 _TABLE = Table(
     "peerupgrade_revisions",
     MetaData(),
     Column("revision", String(255), primary_key=True),
     Column("phase", String(16), nullable=False),
 )
+# The private methods of `ScriptDirectory` that list the steps of a command, with their parameters.
+_REPLACED = {
+    "_upgrade_revs": ["self", "destination", "current_rev"],
+    "_downgrade_revs": ["self", "destination", "current_rev"],
+    "_stamp_revs": ["self", "revision", "heads"],
+}
+
+
+class _IterableModule(ModuleType):
+    """Alembic 1.18.0 to 1.20.0 iterate over a plugin, and later releases want a module."""
+
+    def __iter__(self) -> Iterator[ModuleType]:
+        yield self
+
+
+sys.modules[__name__].__class__ = _IterableModule
 
 
 def setup(plugin: Plugin | None = None) -> None:
-    """Change commands of Alembic, which calls this when it is imported, from 1.18 on."""
-    from alembic import context
+    """Let Alembic notice revisions of peerupgrade. From 1.18 on, it calls this when it is imported.
+
+    With an older Alembic, `env.py` calls it. A second call changes nothing.
+    """
+    if plugin is None:
+        _wrap_run_migrations()
+        return
+    try:
+        _wrap_with_first_directory()
+    except Exception as error:  # noqa: BLE001 - or no project could import Alembic
+        log.info("The plugin of peerupgrade is not active (%r): call its setup() in env.py", error)
+
+
+@cache
+def _wrap_with_first_directory() -> None:
+    """Wait for the first project: Alembic loads plugins before `MigrationContext` exists."""
     from alembic.script import ScriptDirectory
+
+    create = ScriptDirectory.__init__
+
+    @wraps(create)
+    def created(scripts: ScriptDirectory, /, *args: Any, **options: Any) -> None:
+        with suppress(ImportError, AttributeError):
+            _wrap_run_migrations()
+        create(scripts, *args, **options)
+
+    ScriptDirectory.__init__ = created  # type: ignore[assignment, method-assign]
+
+
+@cache
+def _wrap_run_migrations() -> None:
+    from alembic.runtime.migration import MigrationContext
+
+    run_migrations = MigrationContext.run_migrations
+
+    @wraps(run_migrations)
+    def run(context: MigrationContext, /, *args: Any, **options: Any) -> Any:
+        with ExitStack() as stack:
+            _prepare_command(context, stack)
+            return run_migrations(context, *args, **options)
+
+    MigrationContext.run_migrations = run  # type: ignore[assignment, method-assign]
+
+
+def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
+    """Change a command as far as its project asks for it, until the stack is closed."""
+    scripts, is_ours = None, False
+    # Whatever fails here must not stop a project. Alembic reports broken revisions by itself.
+    with suppress(Exception):
+        _protect_own_tables()
+    with suppress(Exception):
+        if _may_migrate(context):
+            scripts = context.script
+            is_ours = scripts is not None and any(map(_is_labelled, scripts.walk_revisions()))
+    if scripts is None:
+        return
+
+    def replace(name: str, steps: Callable[..., Any]) -> None:
+        own = vars(scripts)
+        if name in own:
+            stack.callback(own.__setitem__, name, own[name])
+        else:
+            stack.callback(own.pop, name, None)
+        own[name] = partial(steps, context, scripts, getattr(scripts, name))
+
+    if is_ours:
+        _require_known_alembic()
+        replace("_upgrade_revs", _upgrade_steps)
+        replace("_downgrade_revs", _downgrade_steps)
+        replace("_stamp_revs", _stamp_steps)
+        connection = _connection(context)
+        if connection is not None and connection.dialect.name == "postgresql":
+            from peerupgrade.integrations.alembic_lock import exclusive
+
+            stack.enter_context(exclusive(connection))
+    with suppress(AttributeError, TypeError):
+        replace("_upgrade_revs", _no_steps_if_ahead)
+
+
+def _may_migrate(context: MigrationContext) -> bool:
+    """True for upgrade, downgrade and stamp, and for commands of other tools, except `Schema`."""
+    if "destination_rev" in context.opts:
+        return True
+    is_builtin = getattr(context.opts["fn"], "__module__", "") == "alembic.command"
+    return context.environment_context is not None and not is_builtin
+
+
+def _require_known_alembic() -> None:
+    """Refuse an Alembic that would run the contractions at once."""
     from alembic.util import CommandError
 
-    upgrade_steps = ScriptDirectory._upgrade_revs  # noqa: SLF001 - there is no hook for it
-    if hasattr(upgrade_steps, "__wrapped__"):
-        return  # an `env.py` for older releases of Alembic calls this again
+    from peerupgrade.integrations.tested_versions import parameters, require
 
-    @wraps(upgrade_steps)
-    def changed(scripts: ScriptDirectory, wanted: str, current: Any) -> list[RevisionStep]:
-        connection = _connection()
-        if connection is not None and connection.dialect.name == "postgresql":
-            connection.execute(text(_LOCK))
-        if _is_ahead(scripts, current, connection):
-            return []
-        wanted = _all_heads(scripts, wanted)
-        now: Any = context.get_context().get_current_heads() if connection is not None else current
-        steps = upgrade_steps(scripts, wanted, now)
-        if steps and set(now) != set(current):
-            raise CommandError("another command has upgraded the database meanwhile: run it again")
-        for step in steps:
-            is_due = bool(current) and label(step.revision)[1] == CONTRACT
-            step.migration_fn = recorded(step.revision, None if is_due else step.migration_fn)
-        return steps
+    def is_unchanged(name: str) -> bool:
+        return parameters(f"alembic.script:ScriptDirectory.{name}") == _REPLACED[name]
 
-    downgrade_steps = ScriptDirectory._downgrade_revs  # noqa: SLF001
-
-    @wraps(downgrade_steps)
-    def reverted(scripts: ScriptDirectory, wanted: str, current: Any) -> list[RevisionStep]:
-        steps = downgrade_steps(scripts, wanted, current)
-        connection = _connection()
-        known = phases(connection) if connection is not None else {}
-        for step in steps:
-            script = step.revision
-            if script.revision in known:
-                phase = known[script.revision]
-                step.migration_fn = _reverting(script, step.migration_fn, phase)
-        return steps
-
-    stamp_steps = ScriptDirectory._stamp_revs  # noqa: SLF001
-
-    @wraps(stamp_steps)
-    def stamped(scripts: ScriptDirectory, wanted: Any, current: Any) -> list[StampStep]:
-        return stamp_steps(scripts, tuple(_all_heads(scripts, one) for one in wanted), current)
-
-    setattr(ScriptDirectory, stamp_steps.__name__, stamped)
-    if plugin is not None:
-        from alembic.util import DispatchPriority
-
-        own = type(plugin)("alembic.autogenerate.peerupgrade")  # projects use this group by default
-        last = DispatchPriority.LAST
-        own.add_autogenerate_comparator(_keep_own_tables, "schema", "tables", priority=last)
-    setattr(ScriptDirectory, upgrade_steps.__name__, changed)
-    setattr(ScriptDirectory, downgrade_steps.__name__, reverted)
+    try:
+        require("alembic", {name: partial(is_unchanged, name) for name in _REPLACED})
+    except ConfigError as error:
+        raise CommandError(str(error)) from None  # Alembic prints it without a traceback
 
 
-def _keep_own_tables(_context: Any, changes: UpgradeOps, _schemas: Any) -> PriorityDispatchResult:
-    """Do not let a generated revision drop tables that the models of a project do not have."""
+# --- the steps of each command --------------------------------------------------------------------
+
+
+def _upgrade_steps(
+    _context: MigrationContext,
+    scripts: ScriptDirectory,
+    usual: Callable[..., list[RevisionStep]],
+    destination: str,
+    current_rev: Any,
+) -> list[RevisionStep]:
+    steps = usual(_all_heads(scripts, destination), current_rev)
+    for step in steps:
+        is_due = bool(current_rev) and label(step.revision)[1] == CONTRACT
+        step.migration_fn = recorded(step.revision, None if is_due else step.migration_fn)
+    return steps
+
+
+def _no_steps_if_ahead(
+    context: MigrationContext,
+    scripts: ScriptDirectory,
+    usual: Callable[..., list[RevisionStep]],
+    /,
+    *args: Any,
+    **options: Any,
+) -> list[RevisionStep]:
+    """Accept a database that a later release has expanded, which this release does not notice.
+
+    The release before the first expansion has no revision of ours, so this applies to all projects.
+    It reads the database only after Alembic has refused a revision that it found there.
+    """
+    from alembic.util import CommandError
+
+    try:
+        return usual(*args, **options)
+    except CommandError:
+        with suppress(Exception):  # Alembic's error is the one to show
+            known = {script.revision for script in scripts.walk_revisions()}
+            _, heads = args
+            unknown = sorted(set(heads) - known)
+            connection = _connection(context)
+            found = phases(connection) if unknown and connection is not None else {}
+            if unknown and all(found.get(one) in (EXPAND, DUE) for one in unknown):
+                names = ", ".join(unknown)
+                log.info("A later release has expanded the database (%s): nothing to do", names)
+                return []
+        raise
+
+
+def _downgrade_steps(
+    context: MigrationContext,
+    _scripts: ScriptDirectory,
+    usual: Callable[..., list[RevisionStep]],
+    destination: str,
+    current_rev: Any,
+) -> list[RevisionStep]:
+    from alembic.util import CommandError
+
+    steps = usual(destination, current_rev)
+    connection = _connection(context)
+    known = phases(connection) if connection is not None else {}
+    for step in steps:
+        script = step.revision
+        phase = known.get(script.revision) if connection is not None else label(script)[1]
+        if connection is None and phase == CONTRACT:
+            raise CommandError(
+                f"--sql cannot revert the contraction {script.revision}, because only the database"
+                " knows whether the cluster has run it: run this downgrade without --sql"
+            )
+        if phase:
+            step.migration_fn = _reverting(script, step.migration_fn, phase)
+    return steps
+
+
+def _stamp_steps(
+    _context: MigrationContext,
+    scripts: ScriptDirectory,
+    usual: Callable[..., list[StampStep]],
+    revision: Any,
+    heads: Any,
+) -> list[StampStep]:
+    wanted = (revision,) if isinstance(revision, str) else revision
+    return usual(tuple(_all_heads(scripts, one) for one in wanted), heads)
+
+
+@cache
+def _protect_own_tables() -> None:
+    """Do not let a generated revision drop our tables, which the models of a project lack.
+
+    A comparator of a plugin would add a line to the output of every project.
+    """
+    from alembic import util
+    from alembic.autogenerate import comparators
     from alembic.operations.ops import DropTableOp
-    from alembic.util import PriorityDispatchResult
 
-    changes.ops[:] = [
-        one
-        for one in changes.ops
-        if not (isinstance(one, DropTableOp) and one.table_name.startswith("peerupgrade_"))
-    ]
-    return PriorityDispatchResult.CONTINUE
+    def keep(_context: Any, changes: UpgradeOps, _schemas: Any) -> Any:
+        changes.ops[:] = [
+            one
+            for one in changes.ops
+            if not (isinstance(one, DropTableOp) and one.table_name in (_TABLE.name, FENCE_TABLE))
+        ]
+
+    # Before 1.18, comparators have no priority and run in the order in which they were added.
+    last: Any = (
+        {"priority": util.DispatchPriority.LAST} if hasattr(util, "DispatchPriority") else {}
+    )
+    comparators.dispatch_for("schema", **last)(keep)
+
+
+# --- revisions and their phases -------------------------------------------------------------------
+
+
+def _texts(script: Script) -> tuple[str, str]:
+    """Return `release` and `phase` if they are strings, and not a table of that name, say."""
+    release, phase = (getattr(script.module, name, "") for name in ("release", "phase"))
+    return release if isinstance(release, str) else "", phase if isinstance(phase, str) else ""
+
+
+def _is_labelled(script: Script) -> bool:
+    release, phase = _texts(script)
+    return bool(release) and phase in (EXPAND, CONTRACT)
 
 
 def label(script: Script) -> tuple[str, str]:
     """Return the release and the phase of a revision; "" if it belongs to no upgrade.
 
+    Only for projects that use peerupgrade, where half a label is a mistake that would let a
+    contraction run at once.
+
     Raises:
         ConfigError: it has only one of them, or an unknown phase.
     """
-    release, phase = (getattr(script.module, name, "") for name in ("release", "phase"))
-    if bool(release) != bool(phase) or phase not in ("", EXPAND, CONTRACT):
+    release, phase = _texts(script)
+    if _is_labelled(script):
+        return release, phase
+    if release or phase in (EXPAND, CONTRACT):
         raise ConfigError(
             f"revision {script.revision} has release {release!r} and phase {phase!r}",
-            hint=f"give both, and {EXPAND!r} or {CONTRACT!r} as the phase",
+            hint=f"give both as strings, and {EXPAND!r} or {CONTRACT!r} as the phase; rename a"
+            " variable that means something else",
         )
-    return release, phase
+    return "", ""
 
 
 def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..., None]:
@@ -151,10 +336,9 @@ def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..
                 script.revision,
                 release,
             )
-        op.execute(CreateTable(_TABLE, if_not_exists=True))
-        op.execute(_TABLE.delete().where(_TABLE.c.revision == script.revision))
+        _forget(script)
         row = {"revision": script.revision, "phase": phase if upgrade is not None else DUE}
-        op.execute(_TABLE.insert().values(row))
+        op.execute(_TABLE.insert().values({name: op.inline_literal(row[name]) for name in row}))
 
     return run
 
@@ -164,13 +348,19 @@ def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Ca
 
     @wraps(downgrade)
     def run(**options: Any) -> None:
-        from alembic import op
-
         if phase != DUE:
             downgrade(**options)
-        op.execute(_TABLE.delete().where(_TABLE.c.revision == script.revision))
+        _forget(script)
 
     return run
+
+
+def _forget(script: Script) -> None:
+    """Delete the phase of a revision. Values are inline, because `--sql` prints no parameters."""
+    from alembic import op
+
+    op.execute(CreateTable(_TABLE, if_not_exists=True))
+    op.execute(_TABLE.delete().where(_TABLE.c.revision == op.inline_literal(script.revision)))
 
 
 def phases(connection: Connection) -> dict[str, str]:
@@ -180,28 +370,9 @@ def phases(connection: Connection) -> dict[str, str]:
     return {row.revision: row.phase for row in connection.execute(select(_TABLE))}
 
 
-def _connection() -> Connection | None:
-    """Return the connection of the command; None if it only prints SQL."""
-    from alembic import context
-
-    with suppress(NameError):  # other tools may ask for the steps without a database
-        return context.get_context().connection
-    return None
-
-
-def _is_ahead(
-    scripts: ScriptDirectory, current: Iterable[str], connection: Connection | None
-) -> bool:
-    """True if a later release has expanded the database, which this release does not notice."""
-    known = {script.revision for script in scripts.walk_revisions()}
-    unknown = set(current or ()) - known
-    if not unknown:
-        return False
-    found = phases(connection) if connection is not None else {}
-    if not all(found.get(one) in (EXPAND, DUE) for one in unknown):
-        return False  # Alembic says that it cannot find them
-    log.info("A later release has expanded the database (%s): nothing to do", ", ".join(unknown))
-    return True
+def _connection(context: MigrationContext) -> Connection | None:
+    """Return the connection of a command; None if it only prints SQL, and has a mock instead."""
+    return None if context.as_sql else context.connection
 
 
 def _all_heads(scripts: ScriptDirectory, wanted: str) -> str:

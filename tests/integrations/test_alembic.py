@@ -1,24 +1,29 @@
 """Expand and contract, on a real PostgreSQL server and a cluster in memory."""
 
+import io
 import subprocess
 import sys
+from contextlib import nullcontext
 
 import pytest
 import sqlalchemy
 from alembic import command
 from alembic.autogenerate import compare_metadata
 from alembic.config import Config
+from alembic.runtime.environment import EnvironmentContext
 from alembic.runtime.migration import MigrationContext
+from alembic.script import ScriptDirectory
 from alembic.util import CommandError
 from sqlalchemy import create_engine, inspect, text
-from sqlalchemy.exc import OperationalError
+from sqlalchemy.exc import DataError, OperationalError
 from starlette.testclient import TestClient
 
 from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.integrations import alembic
+from peerupgrade.integrations import alembic, alembic_commands
 from peerupgrade.integrations.alembic import Schema
 from tests.support.guide import programs
 from tests.support.postgres import IS_INSTALLED, postgres
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not IS_INSTALLED, reason="apt install postgresql")
 
@@ -232,26 +237,154 @@ async def test_a_contraction_that_was_run_by_hand_is_reported(cluster, engine, m
     assert await early() == []
 
 
-def test_containers_that_start_at_the_same_time(engine, migrations, tmp_path):
-    old = tmp_path / "1.0"
-    (old / "versions").mkdir(parents=True)
-    (old / "versions" / "first.py").write_text(FIRST)
-    upgrade_head(engine, old)
-    slow = EXPAND.replace("def upgrade():", "def upgrade():\n    op.execute('SELECT pg_sleep(1)')")
-    (migrations / "versions" / "wider.py").write_text(slow.split("    with op")[0])
-    (migrations / "env.py").write_text(ENV)
-    run = f"""
+CONTAINER = """
+import sys
 from alembic import command
 from alembic.config import Config
 
 config = Config()
-config.set_main_option("script_location", {str(migrations)!r})
-config.set_main_option("url", {str(engine.url)!r})
+config.set_main_option("script_location", sys.argv[1])
+config.set_main_option("url", sys.argv[2])
 command.upgrade(config, "head")
 """
-    containers = [subprocess.Popen([sys.executable, "-c", run]) for _ in range(3)]
-    assert [one.wait(60) for one in containers] == [0, 0, 0]
+# Lets a revision go on only when the two other containers wait.
+OTHERS_WAIT = """
+    others = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(0.2)'"
+    while op.get_bind().scalar(sa.text(others)) < 2:
+        op.execute("SELECT pg_stat_clear_snapshot(), pg_sleep(0.05)")"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("", ""),
+        ("=connection", "=connection, transaction_per_migration=True"),
+        ("=NullPool", "=NullPool, isolation_level='REPEATABLE READ'"),
+    ],
+    ids=["one transaction", "transaction_per_migration", "repeatable read"],
+)
+@pytest.mark.parametrize("is_new", [False, True], ids=["old database", "new database"])
+def test_containers_that_start_at_the_same_time(engine, migrations, tmp_path, old, new, is_new):
+    """The expansion commits, and builds an index that waits for all older snapshots."""
+    if not is_new:
+        command.upgrade(configuration(engine, migrations), "first")
+    slow = EXPAND.replace("def upgrade():", f"def upgrade():{OTHERS_WAIT}")
+    (migrations / "versions" / "wider.py").write_text(slow)
+    (migrations / "env.py").write_text(ENV.replace(old, new))
+    run = [sys.executable, "-c", CONTAINER, migrations, str(engine.url)]
+    containers = [subprocess.Popen(run) for _ in range(3)]
+    try:
+        assert [one.wait(120) for one in containers] == [0, 0, 0]
+    finally:
+        for one in containers:
+            one.kill()
+            one.wait()
+    assert columns(engine) == (["id", "words"] if is_new else ["id", "text", "words"])
+
+
+GIVEN_CONNECTION = """
+from alembic import context
+
+context.configure(**context.config.attributes)
+with context.begin_transaction():
+    context.run_migrations()
+"""
+
+
+def with_connection(connection, directory, **options):
+    alembic_commands.setup()
+    config = configuration(connection.engine, directory)
+    (directory / "env.py").write_text(GIVEN_CONNECTION)
+    config.attributes.update(connection=connection, **options)
+    return config
+
+
+def locks(engine):
+    with engine.connect() as connection:
+        return connection.scalar(text("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"))
+
+
+@pytest.mark.parametrize("per_migration", [False, True])
+@pytest.mark.parametrize("statement", ["SELECT 1", "SELECT 1 / 0"])
+def test_a_pooled_connection_keeps_no_lock(engine, migrations, per_migration, statement):
+    (migrations / "versions" / "smaller.py").write_text(f"{CONTRACT}    op.execute({statement!r})")
+    pooled = create_engine(engine.url, pool_size=1, max_overflow=0)
+    with pooled.connect() as connection:
+        config = with_connection(connection, migrations, transaction_per_migration=per_migration)
+        with pytest.raises(DataError) if "0" in statement else nullcontext():
+            command.upgrade(config, "head")
+        assert not connection.in_transaction()
+        wait_until(lambda: locks(engine) == 0)
+    pooled.dispose()
+
+
+def test_commands_in_a_transaction_of_the_caller_keep_the_lock_until_it_ends(engine, migrations):
+    (migrations / "versions" / "wider.py").write_text(EXPAND.partition("    with op")[0])
+    with engine.begin() as connection:
+        for revision in ("first", "head"):
+            command.upgrade(with_connection(connection, migrations), revision)
+            assert locks(engine) == 1
+    assert locks(engine) == 0
+
+
+def test_a_project_without_labels_gets_no_lock_and_no_table(engine, migrations):
+    (migrations / "versions" / "smaller.py").unlink()
+    (migrations / "versions" / "wider.py").write_text(EXPAND.replace('"expand"', '"beta"'))
+    statements = []
+    sqlalchemy.event.listen(engine, "before_cursor_execute", lambda *at: statements.append(at[2]))
+    with engine.connect() as connection:
+        command.upgrade(with_connection(connection, migrations), "head")
     assert columns(engine) == ["id", "text", "words"]
+    assert [one for one in statements if "peerupgrade" in one] == []
+
+
+def test_a_script_of_sql_leaves_contractions_to_the_cluster(engine, migrations):
+    config = configuration(engine, migrations)
+    command.upgrade(config, "first")
+    wider = EXPAND.partition("    with op")[0] + "def downgrade(): op.drop_column('notes', 'words')"
+    (migrations / "versions" / "wider.py").write_text(wider)
+    (migrations / "versions" / "smaller.py").write_text(CONTRACT + "def downgrade(): pass")
+    (migrations / "env.py").write_text(ENV.replace("connection=connection", "url=url"))
+
+    def run_script(change, revisions):
+        config.output_buffer = io.StringIO()
+        change(config, revisions, sql=True)
+        with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+            connection.exec_driver_sql(config.output_buffer.getvalue())
+            return alembic.phases(connection), columns(engine)
+
+    wide = ["id", "text", "words"]
+    assert run_script(command.upgrade, "first:wider") == ({"wider": "expand"}, wide)
+    assert run_script(command.downgrade, "wider:first") == ({}, ["id", "text"])
+    assert run_script(command.upgrade, "first:head") == (
+        {"wider": "expand", "smaller": "due"},
+        wide,
+    )
+    with pytest.raises(CommandError, match="--sql cannot revert the contraction smaller"):
+        run_script(command.downgrade, "smaller:first")
+
+
+def test_a_command_of_another_tool_leaves_contractions_to_the_cluster(engine, migrations):
+    config = configuration(engine, migrations)
+    command.upgrade(config, "first")
+    scripts = ScriptDirectory.from_config(config)
+    with EnvironmentContext(config, scripts, fn=lambda now, _: scripts._upgrade_revs("head", now)):
+        scripts.run_env()
+    assert columns(engine) == ["id", "text", "words"]
+    assert "_upgrade_revs" not in vars(scripts)
+
+
+def test_half_a_label_does_not_let_a_contraction_run_at_once(engine, migrations):
+    (migrations / "versions" / "smaller.py").write_text(CONTRACT.replace("contract", "contrac"))
+    with pytest.raises(ConfigError, match="phase 'contrac'"):
+        upgrade_head(engine, migrations)
+
+
+def test_a_revision_beside_ours_may_have_a_table_named_release(engine, migrations):
+    own = "import sqlalchemy as sa\nrelease, phase = sa.table('release'), sa.column('phase')"
+    (migrations / "versions" / "first.py").write_text(own + FIRST)
+    upgrade_head(engine, migrations)
+    assert columns(engine) == ["id", "words"]
 
 
 def test_a_new_database_gets_all_revisions_at_once(engine, migrations):
@@ -300,9 +433,13 @@ def test_a_generated_revision_drops_only_tables_of_the_application(engine, migra
     upgrade_head(engine, migrations)
     with engine.connect() as connection:
         alembic._FENCE.create(connection)
+        connection.execute(text("CREATE TABLE peerupgrade_notes (id int)"))
         context = MigrationContext.configure(connection)
         changes = compare_metadata(context, sqlalchemy.MetaData())
-    assert [table.name for kind, table in changes if kind == "remove_table"] == ["notes"]
+    assert {table.name for kind, table in changes if kind == "remove_table"} == {
+        "notes",
+        "peerupgrade_notes",
+    }
 
 
 async def test_a_program_with_two_databases(cluster, tmp_path):

@@ -1,0 +1,59 @@
+"""Checks that a framework still has the undocumented parts that an integration relies on.
+
+A cap on the version does not protect them: they may change in any release, and the framework is
+often installed without our extra. So each integration looks for them when it is set up, instead of
+failing in the middle of an upgrade. A newer release that has them all is accepted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from importlib.metadata import PackageNotFoundError, version
+from inspect import signature
+from pkgutil import resolve_name
+
+import peerupgrade
+from peerupgrade.errors import ConfigError
+
+# The oldest and the newest release of each package that the tests have passed with.
+TESTED = {
+    "alembic": ("1.13", "1.20"),
+    "arq": ("0.25", "0.26"),
+    "faststream": ("0.7.0", "0.7.8"),
+    "taskiq": ("0.11.7", "0.13"),
+    "taskiq-redis": ("1.0", "1.2"),
+}
+
+
+def require(package: str, parts: Mapping[str, Callable[[], object]]) -> None:
+    """Check parts of a package, each with a function that is true if the part is as expected.
+
+    Raises:
+        ConfigError: a part is missing or has changed. The message names the tested versions.
+    """
+    changed = [name for name, is_there in parts.items() if not _holds(is_there)]
+    if not changed:
+        return
+    try:
+        installed = f"{package} {version(package)}"
+    except PackageNotFoundError:
+        installed = f"this {package}"
+    oldest, newest = TESTED[package]
+    raise ConfigError(
+        f"{installed} lacks or has changed {', '.join(changed)}, which peerupgrade"
+        f" {peerupgrade.__version__} relies on",
+        hint=f"install a tested version of {package} ({oldest} to {newest}), or a newer"
+        " peerupgrade",
+    )
+
+
+def parameters(name: str) -> list[str]:
+    """Return the parameters of a function or class, which is given as `module:Class.method`."""
+    return list(signature(resolve_name(name)).parameters)
+
+
+def _holds(is_there: Callable[[], object]) -> bool:
+    try:
+        return bool(is_there())
+    except (AttributeError, ImportError, TypeError):
+        return False
