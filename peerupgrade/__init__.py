@@ -3,6 +3,8 @@
 async with Node(Settings(name="a", installed="2.0", store="redis://...")) as node:
 if node.is_active("2.0"):
 ...
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if Alembic has imported the package before it.
 """
 
 from __future__ import annotations

@@ -1,42 +1,46 @@
 """The pytest plug-in: a fixture `cluster`, asynchronous tests with it, and `--gate-coverage`.
 
 pytest loads this module in every project where peerupgrade is installed, so it imports the rest
-only when a test asks for it.
+only when a test asks for it. It uses nothing that pytest 6 lacks, such as the stash.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
+    from asyncio import Runner
+
+    from peerupgrade.testing.gate_coverage import GateCoverage
     from peerupgrade.testing.local_cluster import Cluster
 
-_RUNNER = pytest.StashKey[asyncio.Runner]()
-_COVERAGE = pytest.StashKey[Any]()  # a `GateCoverage`
+_RUNNERS: dict[pytest.Item, Runner] = {}  # of the tests that have the fixture now
 
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """An empty cluster in virtual time; its nodes end with the test."""
+    from asyncio import Runner
+
     from peerupgrade.testing.local_cluster import Cluster
     from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
     made = Cluster()
-    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
-        request.node.stash[_RUNNER] = runner
+    with Runner(loop_factory=VirtualTimeLoop) as runner:
+        _RUNNERS[request.node] = runner
         yield made
+        del _RUNNERS[request.node]
         runner.run(made.stop_all())
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     """Run `async def` tests that use the fixture; other plug-ins run all others."""
-    runner = pyfuncitem.stash.get(_RUNNER, None)
+    runner = _RUNNERS.get(pyfuncitem)
     if runner is None or not iscoroutinefunction(pyfuncitem.obj):
         return None
     names = pyfuncitem._fixtureinfo.argnames  # noqa: SLF001 - as pytest itself calls a test
@@ -64,31 +68,26 @@ def pytest_configure(config: pytest.Config) -> None:
     if paths:
         from peerupgrade.testing.gate_coverage import GateCoverage
 
-        config.stash[_COVERAGE] = GateCoverage(config.invocation_params.dir, paths)
+        coverage = GateCoverage(config.invocation_params.dir, paths)
+        config.add_cleanup(coverage.stop)
+        config.pluginmanager.register(_CoverageReport(coverage))
 
 
-def pytest_unconfigure(config: pytest.Config) -> None:
-    """Stop counting."""
-    if _COVERAGE in config.stash:
-        config.stash[_COVERAGE].stop()
+class _CoverageReport:
+    """Hooks that only a run with `--gate-coverage` has."""
 
+    def __init__(self, coverage: GateCoverage) -> None:
+        self._coverage = coverage
 
-def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
-    """Fail if a gate is left."""
-    coverage = session.config.stash.get(_COVERAGE, None)
-    if coverage is not None and exitstatus == pytest.ExitCode.OK and coverage.missing():
-        session.exitstatus = pytest.ExitCode.TESTS_FAILED
+    def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
+        """Fail if a gate is left."""
+        if exitstatus == pytest.ExitCode.OK and self._coverage.missing():
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
-
-def pytest_terminal_summary(
-    terminalreporter: pytest.TerminalReporter, config: pytest.Config
-) -> None:
-    """Name what is left."""
-    coverage = config.stash.get(_COVERAGE, None)
-    if coverage is None:
-        return
-    missing = coverage.missing()
-    terminalreporter.section("gate coverage")
-    terminalreporter.write_line(f"{coverage.count - len(missing)} of {coverage.count} gates")
-    for line in missing:
-        terminalreporter.write_line(line)
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        """Name what is left."""
+        missing, count = self._coverage.missing(), self._coverage.count
+        terminalreporter.section("gate coverage")
+        terminalreporter.write_line(f"{count - len(missing)} of {count} gates")
+        for line in missing:
+            terminalreporter.write_line(line)

@@ -1,6 +1,10 @@
 """The plug-in, in a pytest of its own."""
 
+import sys
+
 import pytest
+
+from tests.support.packages import install
 
 pytest_plugins = ["pytester"]
 
@@ -58,3 +62,18 @@ def test_all_gates_are_enough(project, alone):
     (project.path / "test_program.py").write_text(text)
     result = project.runpytest_subprocess("--gate-coverage", "program.py")
     assert result.ret == pytest.ExitCode.OK
+
+
+def test_a_run_without_warnings_may_follow_an_import_of_the_package(pytester, alone):
+    """Alembic imports it in any project, and pytest wants to be the first to import a plugin."""
+    pytester.makepyfile("def test_nothing(): pass")
+    run = "import peerupgrade, pytest; pytest.main(['-Werror'])"
+    pytester.makeconftest("import pytest; pytest.register_assert_rewrite('peerupgrade')")
+    pytester.run(sys.executable, "-c", run).assert_outcomes(passed=1, warnings=0)
+
+
+@pytest.mark.trial
+def test_pytest_6(project, alone, tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", install(tmp_path / "old", "pytest==6.2.5"))
+    result = project.runpytest_subprocess("--gate-coverage", "program.py")
+    result.stdout.fnmatch_lines(["*pytest-6.2.5*", "1 of 2 gates", "*1 passed*"])
