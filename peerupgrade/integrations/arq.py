@@ -17,23 +17,26 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import timedelta
+from pkgutil import resolve_name
 from typing import Any, TypeVar
 from uuid import uuid4
 
 from arq import ArqRedis, func
-from arq.constants import job_key_prefix
 from arq.cron import CronJob
 from arq.jobs import Job
-from arq.utils import to_ms, to_unix_ms
 from redis.exceptions import RedisError
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job
+from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.node import Node
 
 _FORGET_S = 2.0
 _HEADERS = "peerupgrade_headers"  # argument of every job, and key in its context
 _WORKER_STOPS = "peerupgrade_worker_stops"
+_JOB_PREFIX = "arq.constants:job_key_prefix"  # of the key that exists as long as arq keeps a job
+_HOOKS = {"on_startup", "on_job_start", "after_job_end", "on_shutdown"}
 
 _Context = dict[Any, Any]
 _Hook = Callable[[_Context], Awaitable[object]]
@@ -49,9 +52,13 @@ class NodeJobs:
     Args:
         node: a node that is not running.
         backlog: records the jobs, so that old ones can be waited for. Default: none.
+
+    Raises:
+        ConfigError: this release of arq has changed something that is used here.
     """
 
     def __init__(self, node: Node, backlog: Backlog | None = None) -> None:
+        _require_known_arq()
         self._node = node
         self._backlog = backlog
         self._forgetting: asyncio.Task[None] | None = None
@@ -116,14 +123,10 @@ class NodeJobs:
 
         So do jobs without tries left, and those that were aborted, have expired or are unknown.
         """
-
-        async def is_waiting(job_id: str) -> bool:
-            return bool(await redis.exists(job_key_prefix + job_id))
-
         while True:
             await asyncio.sleep(_FORGET_S)
             with suppress(PeerUpgradeError, RedisError):  # then it is tried again
-                await backlog.forget(is_waiting)
+                await backlog.forget(functools.partial(_is_kept, redis))
 
     async def _wait(self, context: _Context) -> None:
         """Wait until the node operates, before arq begins to measure how long the job takes."""
@@ -162,18 +165,41 @@ class NodeJobs:
         headers = context.get(_HEADERS)
         if self._backlog is None or not headers:
             return
-        if not await context["redis"].exists(job_key_prefix + context["job_id"]):
+        if not await _is_kept(context["redis"], context["job_id"]):
             await self._backlog.remove(headers)
+
+
+def _require_known_arq() -> None:
+    require(
+        "arq",
+        {
+            "job_key_prefix": lambda: resolve_name(_JOB_PREFIX),
+            "expires_extra_ms": lambda: "expires_extra_ms" in parameters("arq:ArqRedis"),
+            # arq ignores the settings that its worker does not know.
+            "the hooks of Worker": lambda: _HOOKS.issubset(parameters("arq:Worker")),
+            "Function.coroutine": lambda: "coroutine" in parameters("arq.worker:Function"),
+            "CronJob.coroutine": lambda: "coroutine" in parameters("arq.cron:CronJob"),
+        },
+    )
+
+
+async def _is_kept(redis: ArqRedis, job_id: str) -> bool:
+    """True while arq may still run a job. `Job.status` would need the name of its queue."""
+    return bool(await redis.exists(resolve_name(_JOB_PREFIX) + job_id))
+
+
+def _seconds(duration: float | timedelta | None) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration or 0.0
 
 
 def _kept_s(redis: ArqRedis, options: Mapping[str, Any]) -> float:
     """Return how long arq keeps a job that is enqueued with these options, including retries."""
-    expires_s: float = to_ms(options.get("_expires") or 0) / 1000
+    expires_s = _seconds(options.get("_expires"))
     if expires_s:
         return expires_s
-    due_in_s = to_ms(options.get("_defer_by") or 0) / 1000
+    due_in_s = _seconds(options.get("_defer_by"))
     if options.get("_defer_until"):
-        due_in_s = to_unix_ms(options["_defer_until"]) / 1000 - time.time()
+        due_in_s = options["_defer_until"].timestamp() - time.time()
     return max(0.0, due_in_s) + redis.expires_extra_ms / 1000
 
 

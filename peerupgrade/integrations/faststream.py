@@ -5,21 +5,27 @@ broker = KafkaBroker(url, middlewares=[node_middleware(node, Backlog(node))])
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from copy import copy
 from functools import partial
+from inspect import getsource
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
 from faststream import AckPolicy, BaseMiddleware, ContextRepo, PublishCommand, StreamMessage
 from faststream.exceptions import AckMessage, HandlerException
-from faststream.message.message import AckStatus
+from faststream.message import AckStatus
 
 from peerupgrade.integrations.backlog import Backlog, QueuedJobs, guard_job, headers_of_new_job
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
+from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.node import Node
 
 if TYPE_CHECKING:
     from faststream.redis import RedisBroker
+
+_SUBSCRIBER = "handler_"  # the key under which the context has the subscriber of a message
 
 
 def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[..., BaseMiddleware]:
@@ -31,15 +37,42 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
         node: its life is that of the application: start it in the `lifespan`.
         backlog: records the messages, so that old ones can be waited for. Those of a batch are then
             sent one by one. Default: none.
+
+    Raises:
+        ConfigError: this release of FastStream has changed something that the backlog needs.
     """
+    if backlog is not None:
+        names = (_SUBSCRIBER, "ack_policy")
+        require("faststream", {name: partial(_subscribers_use, name) for name in names})
     return partial(_Middleware, node=node, backlog=backlog)
+
+
+def _subscribers_use(name: str) -> bool:
+    """Look for a name in the source of subscribers, since no object has it before they run."""
+    try:
+        source = getsource(resolve_name("faststream._internal.endpoint.subscriber.usecase"))
+    except OSError:  # a frozen application has no source
+        return True
+    return re.search(rf"\b{name}\b", source) is not None
 
 
 def watch_queues(broker: RedisBroker, backlog: Backlog) -> None:
     """Let a backlog wait for every message that the broker's subscribers have yet to handle.
 
     It reads their lists, and their streams that have a group of consumers.
+
+    Raises:
+        ConfigError: this release of FastStream has changed how subscribers describe their queues.
     """
+    config = "faststream.redis.subscriber.config:RedisSubscriberConfig"
+    require(
+        "faststream",
+        {
+            "list_sub": lambda: "list_sub" in parameters(config),
+            "stream_sub": lambda: "stream_sub" in parameters(config),
+            "message_format": lambda: resolve_name(f"{config}.message_format"),
+        },
+    )
 
     async def read_queues() -> QueuedJobs:
         client = await broker.connect()
@@ -83,7 +116,7 @@ class _Middleware(BaseMiddleware):
             return msg.committed in (None, AckStatus.ACKED)
         if isinstance(error, HandlerException):
             return isinstance(error, AckMessage)
-        policy = self.context.get("handler_").ack_policy
+        policy = self.context.get(_SUBSCRIBER).ack_policy
         return policy in (AckPolicy.ACK, AckPolicy.ACK_FIRST)
 
     async def publish_scope(
@@ -110,7 +143,8 @@ def _split(cmd: PublishCommand) -> list[PublishCommand]:
     for place, body in enumerate(cmd.batch_bodies):
         one: Any = copy(cmd)
         if hasattr(cmd, "key_for"):  # those of Kafka may have a key each
-            one.key, one._per_message_keys = cmd.key_for(place), ()  # noqa: SLF001
+            one.key = cmd.key_for(place)
+            one.key_for = lambda _index, own=one: own.key
         one.batch_bodies = (body,)
         found.append(one)
     return found

@@ -3,9 +3,10 @@
 broker = RedisStreamBroker(url).with_middlewares(NodeMiddleware(node, Backlog(node)))
 
 Theory of operation: taskiq passes each message that it sends to `pre_send`, retries and jobs of a
-schedule included. Those have labels already, and keep them. It has no hooks for schedules, so
-importing this module adds them to `AsyncKicker`, `CreatedSchedule` and `TaskiqScheduler`. They act
-only for brokers with the middleware.
+schedule included. Those have labels already, and keep them. It has no hooks for schedules, and a
+broker knows neither its scheduler nor the kickers that programs and retry middlewares create. So
+when a broker gets the middleware, and not before, hooks are added to `AsyncKicker`,
+`CreatedSchedule` and `TaskiqScheduler`. For any other broker they only call the original method.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from copy import copy
 from datetime import UTC, datetime
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 from weakref import WeakKeyDictionary
 
 from redis.asyncio import Redis
@@ -31,8 +32,6 @@ from taskiq import (
     TaskiqResult,
     TaskiqScheduler,
 )
-from taskiq.kicker import AsyncKicker
-from taskiq.scheduler.created_schedule import CreatedSchedule
 
 from peerupgrade.integrations.backlog import (
     KEY,
@@ -43,8 +42,12 @@ from peerupgrade.integrations.backlog import (
     headers_of_new_job,
 )
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
+from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.node import Node
 from peerupgrade.secrecy import masked
+
+if TYPE_CHECKING:
+    from taskiq.kicker import AsyncKicker
 
 log = logging.getLogger("peerupgrade")
 
@@ -77,12 +80,19 @@ class NodeMiddleware(TaskiqMiddleware):
         self._forgetting: asyncio.Task[None] | None = None
 
     def set_broker(self, broker: AsyncBroker) -> None:
-        """Let the backlog watch the broker's queues, and drop jobs that cannot be sent."""
+        """Let the backlog watch the broker's queues, and drop jobs that cannot be sent.
+
+        Raises:
+            ConfigError: taskiq or taskiq-redis has changed something that the middleware uses.
+        """
+        _require_known_taskiq()
+        _add_schedule_hooks()
         super().set_broker(broker)
         backlog, send = self._backlog, broker.kick
         if backlog is None:
             return
         if _has_redis_queues(broker):
+            _require_known_queues(broker)
             backlog.watch(functools.partial(_read_redis_queues, broker))
 
         async def kick(message: BrokerMessage) -> None:
@@ -212,6 +222,19 @@ def _has_redis_queues(broker: AsyncBroker) -> bool:
     )
 
 
+def _require_known_queues(broker: Any) -> None:
+    is_stream = any(kind.__name__.startswith("RedisStream") for kind in type(broker).__mro__)
+    clients = ("connection_pool", "sentinel", "redis")
+    require(
+        "taskiq-redis",
+        {
+            "queue_name": lambda: hasattr(broker, "queue_name"),
+            "consumer_group_name": lambda: hasattr(broker, "consumer_group_name") == is_stream,
+            "the client of a broker": lambda: any(hasattr(broker, name) for name in clients),
+        },
+    )
+
+
 async def _read_redis_queues(broker: Any) -> QueuedJobs:
     """Yield the jobs in the queues of a broker, and in those that its tasks name."""
     named = (task.labels.get("queue_name") for task in broker.get_all_tasks().values())
@@ -261,24 +284,45 @@ def _labelled(schedule: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitabl
     return run
 
 
-_unschedule, _start_scheduler = CreatedSchedule.unschedule, TaskiqScheduler.startup
+def _require_known_taskiq() -> None:
+    kicker = "taskiq.kicker:AsyncKicker"
+    created = "taskiq.scheduler.created_schedule:CreatedSchedule"
+    require(
+        "taskiq",
+        {
+            "AsyncKicker": lambda: {"task_name", "broker", "labels"} <= {*parameters(kicker)},
+            "schedule_by_time": lambda: "time" in parameters(f"{kicker}.schedule_by_time"),
+            "schedule_by_cron": lambda: parameters(f"{kicker}.schedule_by_cron"),
+            "CreatedSchedule": lambda: {"kicker", "task"} <= {*parameters(created)},
+            "unschedule": lambda: parameters(f"{created}.unschedule"),
+            "TaskiqScheduler": lambda: "sources" in parameters("taskiq:TaskiqScheduler"),
+            "TaskiqScheduler.startup": lambda: TaskiqScheduler.startup,
+        },
+    )
 
 
-async def _unschedule_and_forget(self: CreatedSchedule[Any]) -> None:
-    await _unschedule(self)
-    due, middleware = self.task.time, _middleware_of(self.kicker.broker)
-    if middleware and due and _due_in_s(due) > 0:  # otherwise it may have been sent
-        await middleware.unschedule(self.task.labels)
+@functools.cache  # once for all brokers
+def _add_schedule_hooks() -> None:
+    from taskiq.kicker import AsyncKicker
+    from taskiq.scheduler.created_schedule import CreatedSchedule
 
+    unschedule, start = CreatedSchedule.unschedule, TaskiqScheduler.startup
 
-async def _start_scheduler_with_sources(self: TaskiqScheduler) -> None:
-    if middleware := _middleware_of(self.broker):
-        middleware.sources = self.sources
-    await _start_scheduler(self)
+    @functools.wraps(unschedule)
+    async def unschedule_and_forget(self: CreatedSchedule[Any], /, *args: Any, **kw: Any) -> None:
+        await unschedule(self, *args, **kw)
+        middleware = _middleware_of(self.kicker.broker)
+        if middleware and (due := self.task.time) and _due_in_s(due) > 0:  # or it may be sent
+            await middleware.unschedule(self.task.labels)
 
+    @functools.wraps(start)
+    async def start_with_sources(self: TaskiqScheduler, /, *args: Any, **kw: Any) -> None:
+        if middleware := _middleware_of(self.broker):
+            middleware.sources = self.sources
+        await start(self, *args, **kw)
 
-CreatedSchedule.unschedule = _unschedule_and_forget  # type: ignore[method-assign]
-TaskiqScheduler.startup = _start_scheduler_with_sources  # type: ignore[method-assign]
-for _name in ("schedule_by_time", "schedule_by_cron", "schedule_by_interval"):
-    if hasattr(AsyncKicker, _name):
-        setattr(AsyncKicker, _name, _labelled(getattr(AsyncKicker, _name)))
+    CreatedSchedule.unschedule = unschedule_and_forget  # type: ignore[assignment, method-assign]
+    TaskiqScheduler.startup = start_with_sources  # type: ignore[assignment, method-assign]
+    for name in ("schedule_by_time", "schedule_by_cron", "schedule_by_interval"):
+        if hasattr(AsyncKicker, name):  # taskiq 0.11 has no intervals
+            setattr(AsyncKicker, name, _labelled(getattr(AsyncKicker, name)))
