@@ -11,6 +11,7 @@ from peerupgrade import secrecy
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.agent.signals import release_signals
 from tests.support.environment import allow_downloads, isolate
+from tests.support.programs import program
 from tests.support.server import close_late_connections
 
 isolate()
@@ -55,7 +56,9 @@ def pytest_collection():
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
-    """Trials install packages; other tests stay on this machine."""
+    """Trials install packages; other tests stay on this machine, except to fetch a program."""
+    for server in item.iter_markers("server"):
+        program(*server.args)
     allow_downloads(allowed=item.get_closest_marker("trial") is not None)
 
 

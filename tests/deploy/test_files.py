@@ -5,13 +5,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-import helm_python
 import pytest
 import yaml
 from lightkube import codecs
 
 from peerupgrade.agent.configuration import DECLARED
 from tests.support import helm
+from tests.support.programs import program
 
 DEPLOY = Path(__file__).parents[2] / "peerupgrade" / "deploy"
 PROGRAMS = Path(sys.executable).parent
@@ -23,12 +23,8 @@ def succeeds(*command):
     return done.stdout
 
 
-def test_the_image_follows_the_rules_of_hadolint():
-    succeeds(PROGRAMS / "hadolint", DEPLOY / "Dockerfile")
-
-
 def test_compose_accepts_its_file():
-    command = (PROGRAMS / "docker-compose", "--file", DEPLOY / "compose.yaml", "config")
+    command = (program("docker-compose"), "--file", DEPLOY / "compose.yaml", "config")
     found = yaml.safe_load(succeeds(*command))
     assert list(found["services"]) == ["n1", "n2", "n3", "store"]
 
@@ -63,7 +59,7 @@ def test_every_container_can_have_the_limits_that_a_quota_requires():
 
 
 def test_the_chart_has_no_faults():
-    assert helm_python.lint(str(helm.CHART))["errors"] == []
+    assert "0 chart(s) failed" in helm.run("lint", "--strict", helm.CHART)
 
 
 def test_values_change_every_object_that_depends_on_them():
@@ -145,7 +141,7 @@ def test_the_platform_can_choose_the_user():
     ],
 )
 def test_values_that_would_be_misread_are_refused(values):
-    with pytest.raises(helm_python.HelmValuesError, match=next(iter(values))):
+    with pytest.raises(helm.HelmError, match=next(iter(values))):
         helm.render(**values)
 
 

@@ -1,7 +1,6 @@
 """Every shell command in the README and the guide runs, and prints what the page says."""
 
 import shutil
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -9,6 +8,7 @@ import pytest
 from tests.guide.blocks import PAGES, blocks
 from tests.guide.reader import Reader
 from tests.support.fork_server import install
+from tests.support.programs import location, program
 
 _THREE_NODES = """
 start() {
@@ -41,20 +41,12 @@ kubectl() {
     esac
 }
 """
-# Renders the chart with the values that it is given.
+# Without a cluster, Helm only renders the chart with the values that it is given.
 _HELM = f"""
 helm() {{
-    '{sys.executable}' -c '
-import sys
-import helm_python
-_, release, chart, *options = sys.argv[1:]
-values = dict(
-    one.split("=") for option, one in zip(options, options[1:]) if option.startswith("--set")
-)
-with helm_python.Chart.load(chart) as loaded:
-    loaded.validate_schema(values)
-    assert loaded.render(values, name=release)
-' "$@"
+    shift
+    for word; do shift; [ "$word" = --reset-then-reuse-values ] || set -- "$@" "$word"; done
+    '{location("helm")}' template "$@" >/dev/null
 }}
 """
 _READERS = 4  # they mostly wait, but nodes need the processor while they start
@@ -110,6 +102,8 @@ def readers(request, tmp_path_factory):
     server = install(path)
 
     def read(page):
+        if page == "kubernetes":
+            program("helm")
         with Reader(tmp_path_factory.mktemp(page), path) as reader:
             reader.run(BEFORE.get(page, ""))
             for block in typed(page):

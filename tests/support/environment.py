@@ -39,3 +39,8 @@ def allow_downloads(*, allowed):
         others = _NETWORK.get("no_proxy") or _NETWORK.get("NO_PROXY")
         local = "127.0.0.1,localhost"
         os.environ["no_proxy"] = others if others == "*" else f"{local},{others or ''}".rstrip(",")
+
+
+def for_downloads():
+    """Return the environment for one command that downloads, whatever the test may do."""
+    return {name: value for name, value in os.environ.items() if name not in _OFFLINE} | _NETWORK
