@@ -139,7 +139,7 @@ class AgentSettings:
             PROGRAM,
             "Command that runs before the node operates at a version, with PEERUPGRADE_ACTING and"
             " PEERUPGRADE_PREVIOUS in its environment. The node operates at it once the command has"
-            " succeeded.",
+            " succeeded, which may take step_timeout_s.",
         ),
     ] = ""
     version_url: Annotated[

@@ -112,7 +112,7 @@ class _Latest:
             cluster=_timeless(cluster_response(report, status, gossip, members)),
             upgrade=_timeless(upgrade),
             why=_timeless(why),
-            headline=make_headline(why.blockers, upgrade.rollout, members),
+            headline=make_headline(why.blockers, upgrade.rollout, members, report.now_ms),
             concerns=shown_concerns(why.blockers or ()),
             members=tuple(members),
         )

@@ -13,6 +13,8 @@ from peerupgrade.core.explain.notifications import VARIANTS_MAX, others_text, wi
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.reasons import rollout_reasons
 
+_RESTART_MS = 30_000  # a node that is restarted is usually back within this time
+
 # Commands that the live page can run, by the words of a remedy that names them.
 _ACTIONS = {
     "retry": "upgrade retry ",
@@ -72,9 +74,12 @@ def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
 
 
 def make_headline(
-    blockers: Iterable[Blocker] | None, rollout: Rollout | None, members: Iterable[Member] = ()
+    blockers: Iterable[Blocker] | None,
+    rollout: Rollout | None,
+    members: Iterable[Member] = (),
+    now_ms: int | None = None,
 ) -> Headline:
-    """Say whether an operator must act; `blockers`: None if they are not known."""
+    """Say whether an operator must act. `blockers` is None if they are not known."""
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
     concerns = shown_concerns(blockers)
@@ -87,9 +92,35 @@ def make_headline(
         parts.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
     if parts:
         return Headline(state="busy", text=f"In progress: {'; '.join(parts)}")
-    if names := [one.name for one in members if one.state == "unhealthy"]:  # they block nothing
-        return Headline(state="urgent", text=f"Action needed: unhealthy: {join_names(names)}")
-    return Headline(state="well", text="All is well")
+    return _headline_of_members(members, now_ms)
+
+
+def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headline:
+    """Name the members that do not serve. Outside of an upgrade they block nothing."""
+    # Gossip suspects a healthy node now and then, and decides within seconds.
+    down = [
+        member
+        for member in members
+        if member.registered is not False and member.state not in ("serving", "suspected")
+    ]
+    if not down:
+        return Headline(state="well", text="All is well")
+    lasting = [one for one in down if not _may_pass(one, now_ms)]
+    by_state: dict[str, list[str]] = {}
+    for member in lasting or down:
+        by_state.setdefault(member.state, []).append(member.name)
+    text = "; ".join(f"{state}: {join_names(names)}" for state, names in by_state.items())
+    if lasting:
+        return Headline(state="urgent", text=f"Action needed: {text}")
+    return Headline(state="busy", text=f"In progress: {text}")
+
+
+def _may_pass(member: Member, now_ms: int | None) -> bool:
+    """True if the member may only be restarting, or a script has a slot for taking it down."""
+    if member.has_slot:
+        return True
+    is_recent = now_ms is not None and now_ms < (member.state_since_ms or 0) + _RESTART_MS
+    return is_recent and member.state != "unhealthy"
 
 
 def _short(one: Concern) -> str:

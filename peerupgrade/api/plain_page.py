@@ -13,7 +13,7 @@ from peerupgrade.guide.html import make_document
 
 def plain_page(cluster: Cluster, members: Members, why: Why) -> str:
     """Make the page."""
-    headline = make_headline(why.blockers, None, members.members)
+    headline = make_headline(why.blockers, None, members.members, members.now_ms)
     facts = (
         ("acting version", cluster.acting or "none yet"),
         ("rising to", cluster.raising_to or "-"),

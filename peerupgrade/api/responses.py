@@ -28,7 +28,9 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
 from peerupgrade.core.model.rollout import EndedRollout, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.service import Service, is_drained, program_service
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
@@ -37,9 +39,8 @@ from peerupgrade.core.planning.downgrade_plan import DowngradePlan
 from peerupgrade.core.planning.migrations import PlannedConversion
 from peerupgrade.core.planning.plan import Plan
 from peerupgrade.core.planning.risks import monitoring_warnings
-from peerupgrade.core.raising.blockers import has_settled
+from peerupgrade.core.raising.blockers import has_settled, is_switch_pending
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.rollout.members import is_drained
 from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
 
 _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
@@ -270,11 +271,12 @@ def member_response(
     one = replace(
         one,
         registered=None if snapshot is None else known is not None,
+        has_slot=snapshot is not None and name in snapshot.slots,
         master=record is not None and name == record.master,
         **asdict(_reachability(seen, gossips=gossip is not None)),
     )
     last_contact_ms = gossip.unreachable_since_ms(name, report.now_ms) if gossip is not None else 0
-    return _with_state(one, last_contact_ms)
+    return _with_state(one, program_service(known) if known else None, last_contact_ms)
 
 
 def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
@@ -314,12 +316,14 @@ def _is_draining(member: Member) -> bool:
     return member.turn_progress is not None and member.turn_progress.step is TurnStep.DRAIN
 
 
-def _with_state(member: members.Member, last_contact_ms: int) -> members.Member:
+def _with_state(
+    member: members.Member, program: Service | None, last_contact_ms: int
+) -> members.Member:
     """Add the worst known state of a member, and when it started."""
     state, since_ms = member.membership, member.changed_at_ms
     if member.gossip_state in ("suspected", "failed"):
         state, since_ms = member.gossip_state, last_contact_ms
-    elif state == "serving" and member.health is not None and member.health.state == "unhealthy":
+    elif state == "serving" and member.health is not None and program is Service.UNHEALTHY:
         state, since_ms = "unhealthy", member.health.since_ms or since_ms
     elif state == "serving" and member.drained:
         state = "drained"
@@ -446,6 +450,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         rollout=_rollout(view, gossip) if view is not None else None,
         last_rollout=_ended(record.rollout_end if record is not None else None),
         last_task=_ended(record.task_end if record is not None else None),
+        switch_pending=snapshot is not None and is_switch_pending(snapshot, report.now_ms),
         warnings=(*_mixed_releases(snapshot), *(_warnings(view) if view is not None else ())),
         blockers=_blockers(report.blockers),
     )
@@ -459,10 +464,10 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 def _warnings(view: RolloutView) -> tuple[str, ...]:
     """Warn about failures that the rollout would not detect."""
-    if view.rollout.rollback or view.rollout.aborted or view.rollout.prepare_only:
+    if not view.rollout.phase.goes_forward or view.rollout.kind is RolloutKind.PREPARATION:
         return ()
     pending = (part.member for part in view.members if part.state in ("waiting", "in_progress"))
-    version = view.rollout.version if view.rollout.can_be_rolled_back else None
+    version = view.rollout.version if view.rollout.kind.can_be_rolled_back else None
     return tuple(monitoring_warnings(pending, view.rollout.strategy, version))
 
 

@@ -55,6 +55,7 @@ from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFre
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
 from peerupgrade.guide.html import html_page
 
@@ -291,10 +292,12 @@ class Handlers:
                 rule=Rule.NAME_OF_ROLLOUT,
                 hint="give another name with --by",
             )
+        wanted, gossip = TakeSlot(request.name, request.by, request.budget), self._view.gossip()
         with _unknown_member():
-            return _changed(
-                await self._view.submit(TakeSlot(request.name, request.by, request.budget))
-            )
+            snapshot = _live_snapshot(await self._view.report())
+            if snapshot.verified:
+                wanted = with_budget_left(snapshot, wanted, gossip.unreachable if gossip else ())
+            return _changed(await self._view.submit(wanted))
 
     @_answers(Contract.return_slot)
     async def _return_slot(self, request: requests.ReturnSlot) -> status.ClusterRecord:

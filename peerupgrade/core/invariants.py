@@ -18,6 +18,7 @@ from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import HealthState, Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.versions import Version
 
 ActingOrder: TypeAlias = tuple[int, str]  # see `ClusterRecord.acting_order`
@@ -392,12 +393,15 @@ def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | 
     `before`: the record before the change.
     """
     rollout = before.rollout if before is not None else None
-    if before is None or rollout is None or before.acting is None or before.acting == after:
+    if before is None or rollout is None or before.acting is None:
         return None
-    if rollout.task:
-        return None  # every node keeps its version
-    bakes = rollout.strategy.bake_ms and not rollout.on_probation
-    if rollout.rollback or rollout.rolling_back or rollout.downgrade or bakes:
+    if after is None or after <= before.acting:
+        return None
+    if rollout.kind.keeps_versions:
+        return None
+    bakes = rollout.strategy.bake_ms and rollout.phase is not RolloutPhase.PROBATION
+    goes_back = not rollout.phase.goes_forward or rollout.kind is RolloutKind.DOWNGRADE
+    if goes_back or rollout.rolling_back or bakes:
         return f"S21: raised to {after}, while {rollout.title} rolls back, goes on or bakes"
     if rollout.strategy.probation_ms and not (before.probation and before.probation.is_over):
         return f"S21: raised to {after} before the end of the probation"
@@ -493,7 +497,7 @@ def all_have_prepared(
     others = {other.node for other in rollout.turns if other != turn} | set(rollout.skipped)
     for member in members.values():
         lacks = not member.installed.satisfies(rollout.version)
-        if rollout.downgrade:
+        if rollout.kind is RolloutKind.DOWNGRADE:
             lacks = member.installed > rollout.version
         serves = member.membership is MembershipState.SERVING and member.operating is not None
         if not (lacks and serves and member.prepares) or member.id in others:
@@ -515,21 +519,21 @@ def nothing_upgraded_while_frozen(
         now_ms: the same by the store's clock.
     """
     freeze = before.freeze_at(now_ms)
-    if freeze is None or before.acting is None:
-        return None
+    if freeze is None or before.acting is None or before.downgraded_from is not None:
+        return None  # the return from a downgrade is a way back, too
     if after.acting_order > before.acting_order and after.downgrades == before.downgrades:
         return f"S26: raised to {after.acting} in the freeze {freeze.period}"
     known, rollout = before.rollout.turns if before.rollout is not None else (), after.rollout
     for turn in rollout.turns if rollout is not None else ():
         is_new = all(turn.id != other.id for other in known)
-        if is_new and rollout is not None and not _rolls_back(rollout, turn):
+        if is_new and not turn.restores:
             return f"S26: {turn.node} is taken down in the freeze {freeze.period}"
     return None
 
 
 def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
     """True if the node gets back what it had before this rollout, which needs no care."""
-    return turn.restores and not rollout.downgrade
+    return turn.restores and rollout.kind is not RolloutKind.DOWNGRADE
 
 
 def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | None:
@@ -543,6 +547,59 @@ def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | No
         ):
             return f"S23: raised to {acting} while the program of {member.id} is unhealthy"
     return None
+
+
+def rejected_release_is_gone(
+    node_id: str, work: TurnProgress, rejected: Version, acting: Version
+) -> str | None:
+    """S35: a node does not end its upgrade with a release installed that has not taken over.
+
+    It cannot return to a version below the acting one, and an operator may give up the undo.
+    """
+    if work.undo_began is not None or work.before < acting:
+        return None
+    return f"S35: {node_id} returns, and its next start would run {rejected}, which was rejected"
+
+
+def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) -> str | None:
+    """S36: no raise while a serving node is in its upgrade; `before`: the record until then."""
+    for turn in before.rollout.turns if before.rollout is not None else ():
+        member = members.get(turn.node)
+        if not turn.task and member is not None and member.membership is MembershipState.SERVING:
+            return f"S36: raised before the upgrade of {turn.node} was complete"
+    return None
+
+
+def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) -> str | None:
+    """S37: a script takes no healthy node down while the programs of too many others are not."""
+    if not _has_working_program(taken):
+        return None
+    down = [one.id for one in members if one is not taken and not _has_working_program(one)]
+    if len(down) < budget:
+        return None
+    return f"S37: {taken.id} gets a slot while {', '.join(down)} do not serve"
+
+
+def returned_when_healthy(member: Member) -> str | None:
+    """S37: the slot of a node that was taken down is returned only once its program is healthy."""
+    if is_healthy(member.health):
+        return None
+    return f"S37: the slot of {member.id} is returned while its program is not healthy"
+
+
+def _has_working_program(member: Member) -> bool:
+    is_drained = member.turn_progress and member.turn_progress.state is not TurnState.ENDED
+    is_up = member.membership is MembershipState.SERVING and not is_drained
+    return is_up and is_healthy(member.health)
+
+
+def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str | None:
+    """S38: a node confirms a version only once the lasting part of its switch has succeeded."""
+    if switched_to == str(acting):
+        return None
+    return (
+        f"S38: settled at {acting}, and the program of {node_id} is at {switched_to or 'neither'}"
+    )
 
 
 def step_ran_once(

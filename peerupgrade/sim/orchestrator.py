@@ -10,6 +10,9 @@ from peerupgrade.core.messages.inputs import Stop
 from peerupgrade.core.messages.replies import Done, Refused
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.rollout.script_slots import with_budget_left
+from peerupgrade.core.store import snapshot
+from peerupgrade.errors import RefusedError
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.observed import TakenDown
@@ -60,7 +63,12 @@ class Orchestrator:
     def _is_given(self, machine: Machine) -> bool:
         if not self.world.store.up:
             return False
-        request = TakeSlot(machine.name, self.name, BUDGET)
+        store = self.world.store
+        seen = snapshot(store.state, store.now_ms(self.world.agenda.now_s), store.identity)
+        try:
+            request = with_budget_left(seen, TakeSlot(machine.name, self.name, BUDGET))
+        except RefusedError:
+            return False
         return isinstance(self.world.execute(request, self.name), Done)
 
     def _may_upgrade(self, machine: Machine) -> bool:

@@ -10,6 +10,7 @@ from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.reasons import data_reasons, member_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -61,7 +62,7 @@ def _end_long_rollout(world: World) -> None:
     """End a task or a downgrade after a while, so that there is time for the newest release."""
     record, now_ms = world.store.state.record, world.store.now_ms(world.agenda.now_s)
     rollout = record.rollout if record is not None else None
-    if rollout is None or rollout.can_be_rolled_back:
+    if rollout is None or rollout.kind.can_be_rolled_back:
         return
     if now_ms > rollout.started_at_ms + _OTHERS_MS:
         world.command(AbortRollout("operator"))
@@ -107,7 +108,9 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     acting = record.acting if record is not None else None
     rollout = record.rollout if record is not None else None
     # It would remove what is installed.
-    returning = rollout is not None and (rollout.rollback or rollout.downgrade)
+    returning = rollout is not None and (
+        rollout.phase is RolloutPhase.ROLLING_BACK or rollout.kind is RolloutKind.DOWNGRADE
+    )
     installed = world.versions[machine.version]
     at_acting = acting is not None and installed <= acting
     is_too_old = acting is not None and installed < acting  # it is down, and others may wait for it

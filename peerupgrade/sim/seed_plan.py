@@ -73,6 +73,8 @@ def draw_config(seed: int, nodes: int) -> WorldConfig:
         writes=writes,
         partitions=child(seed, "partitions").choice(_PARTITIONS),
         checks=child(seed, "checks").choice(((), (), (_CHECK,))),
+        takes_over=child(seed, "takes over").choice((False, False, True)),
+        lasting_switches=child(seed, "lasting switches").choice((False, True)),
     )
     prepares = frozenset(_draw_preparing(seed, nodes))
     config = replace(config, prepares=prepares)

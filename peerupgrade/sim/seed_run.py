@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 
-from peerupgrade.core.rollout.members import is_drained
+from peerupgrade.core.model.service import is_drained
 from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
 from peerupgrade.sim.remedies import current_blockers, help_out

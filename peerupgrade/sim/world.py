@@ -74,6 +74,8 @@ class World(Kernel):
         machine.life += 1
         machine.backlog.clear()
         machine.placing = None
+        if machine.disk.record is None:
+            machine.switched_to = None
         machine.paused_until_s = 0.0
         machine.watching = False
         installed, gossip_s = self.versions[machine.version], self.config.gossip_s
@@ -94,6 +96,8 @@ class World(Kernel):
             steps=registered(self.config, installed) if machine.has_program else {},
             installs=machine.installs,
             restarts=machine.installs,
+            takes_over=self.config.takes_over and not machine.has_program,
+            has_lasting_switches=self.config.lasting_switches and not machine.has_program,
             prepares=machine.name in self.config.prepares,
         )
         machine.node = NodeCore(
@@ -237,9 +241,13 @@ class World(Kernel):
 
     def _switch(self, machine: Machine, effect: effects.Switch) -> None:
         result: inputs.Input = inputs.Switched(effect.attempt)
-        if machine.callback_fails > 0:
-            machine.callback_fails -= 1
-            result = inputs.SwitchFailed(effect.attempt, "the callback failed")
+        switched_to = str(effect.version)
+        is_older = effect.previous is not None and effect.version < effect.previous
+        if machine.callback_fails > 0 or (machine.refuses_older and is_older):
+            machine.callback_fails = max(0, machine.callback_fails - 1)
+            result, switched_to = inputs.SwitchFailed(effect.attempt, "the callback failed"), ""
+        if effect.previous is not None or (machine.switched_to is None and switched_to):
+            machine.switched_to = switched_to
         took_s = self.rng.uniform(0.0, 0.02) + machine.callback_hangs_s
         self.feed_result_later(machine, took_s, effect, result)
 

@@ -80,6 +80,17 @@ async def test_a_release_that_is_never_healthy_gets_no_request(agents, release, 
     assert (load.failed, set(load.answers)) == ({}, {"1.0"})
 
 
+@pytest.mark.parametrize("words", [("abort",), ("skip", "a")], ids=["abort", "skip"])
+async def test_giving_up_keeps_the_rejected_release_away(agents, words):
+    async with serving(agents, step_timeout_s="3") as load:
+        assert (await upgrade(agents, "4.0"))[0] == ExitCode.NOT_SETTLED
+        code, answer, _ = await agents.ask("a", "upgrade", *words, "--wait")
+        assert (code, answer["rollout"]) == (ExitCode.NOT_SETTLED, None)
+    assert (load.failed, set(load.answers)) == ({}, {"1.0"})
+    assert _log(agents).count("runs as process") == 1, "the same process has served all the time"
+    assert (agents.directory / "a.version").read_text().strip() == "1.0", "for its next start"
+
+
 async def test_the_agent_is_replaced_before_the_upgrade(agents):
     async with serving(agents) as load:
         await agents.replace("a")

@@ -1,5 +1,7 @@
 """Equal blockers are told once."""
 
+import pytest
+
 from peerupgrade.api.concerns import find_concerns, make_headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
@@ -36,3 +38,20 @@ def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
         " (peerupgrade why -o json lists each)"
     )
     assert held.code == "held"
+
+
+@pytest.mark.parametrize(
+    ("node", "state"),
+    [
+        ({"state": "away"}, "urgent"),
+        ({"state": "standby"}, "urgent"),
+        ({"state": "away", "state_since_ms": 99_000}, "busy"),
+        ({"state": "away", "has_slot": True}, "busy"),
+        ({"state": "unhealthy", "state_since_ms": 99_000}, "urgent"),
+        ({"state": "suspected"}, "well"),
+        ({"state": "away", "registered": False}, "well"),
+    ],
+)
+def test_all_is_well_only_while_every_member_serves(node, state):
+    members = [Member(name="a", state="serving"), Member(name="b", **node)]
+    assert make_headline((), None, members, 100_000).state == state

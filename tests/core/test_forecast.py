@@ -12,7 +12,7 @@ from peerupgrade.core.messages.requests import TakeSlot
 from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.snapshot import is_down
+from peerupgrade.core.model.service import is_unconfirmed
 from peerupgrade.core.planning.forecast import After, forecast_rollout
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout.commands import (
@@ -102,7 +102,7 @@ class World:
         others = [
             one.id
             for one in self.state.members.values()
-            if one.id != the_record.master and not is_down(the_record, one)
+            if one.id != the_record.master and not is_unconfirmed(the_record, one)
         ]
         self._write(replace(the_record, master=self.chance.choice(sorted(others))))
 

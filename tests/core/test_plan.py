@@ -287,7 +287,7 @@ def test_blockers_that_the_upgrade_removes_are_left_out():
     # The one that stands by counts as down: one more needs a budget of two.
     (blocker,) = planned(view, lowest="1.0").blockers
     assert (blocker.code, blocker.subject) == ("budget_spent", "a")
-    assert "c is down" in blocker.evidence
+    assert "c is on standby" in blocker.evidence
     assert "raise the --budget" in blocker.remedy
     newer = replace(view.members["c"], installed=V("3.0"), lowest=V("3.0"))
     plan = planned(snapshot(view.record, view.members["a"], newer), lowest="1.0")

@@ -183,7 +183,7 @@ def test_a_rollout_ends_when_all_unskipped_members_are_upgraded():
         view(member("a", "2.0"), member("b"), rollout=rollout(skipped=("b",))), NOW_MS, ()
     )
     assert step.kind is DecisionKind.ROLLOUT_ENDED
-    assert step.inputs == "2.0, without b, done"
+    assert step.inputs == "upgrade to 2.0, without b, done"
     assert step.record.rollout is None
     assert step.record.rollout_end.skipped == ("b",)
 

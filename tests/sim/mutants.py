@@ -14,6 +14,17 @@ MUTANTS = [
     Mutant("R54", "an observer that has verified the store goes on to raise the version", "False"),
     Mutant("R43", "a release that has not taken over stays installed after an abort", "False"),
     Mutant("R43 late", "a release takes over after its upgrade was given up", "False"),
+    Mutant("R45", "a downgrade lowers the acting version before all have prepared", "False"),
+    Mutant("R46", "the acting version rises before the last node is judged", "(yield from ())"),
+    Mutant("R46 abort", "an abort lets the acting version rise", "False"),
+    Mutant("R47", "a downgrade that a program refuses cannot be given up", "set()"),
+    Mutant(
+        "R29 any reason",
+        "a script gets a slot beside a broken program",
+        "return request",
+        whole=True,
+    ),
+    Mutant("way back frozen", "a downgrade waits for the end of a freeze", "True"),
     Mutant("R44", "a restart forgets a switch that has not succeeded", "state"),
     Mutant("R44 back", "a program is not told that its failed switch was given up"),
     Mutant("R42", "a program goes on although the acting version has risen without it", "True"),
@@ -216,7 +227,7 @@ MUTANTS = [
         "an older release is installed before all have confirmed the lower acting version",
         "False",
     ),
-    Mutant("R41 held", "the acting version rises during a downgrade", part="downgrade"),
+    Mutant("R41 held", "the acting version rises during a downgrade", "False"),
     Mutant("R41 end", "the acting version rises as soon as a downgrade is aborted", "False"),
     Mutant(
         "turn risen",
@@ -233,7 +244,6 @@ MUTANTS = [
         "member.turn_progress.state is TurnState.DRAINED",
         part="TurnState",
     ),
-    Mutant("turn down", "the next member goes down while one is still drained"),
     Mutant(
         "turn order", "members roll back in the order of their upgrades", "parse_id(progress.turn)"
     ),
@@ -263,14 +273,14 @@ MUTANTS = [
     Mutant(
         "bake raise",
         "the version rises before the bake time ends",
-        part="delays_raise on_probation",
+        "False",
     ),
     Mutant("return raise", "the version rises while a member rolls back", part="bool"),
     Mutant("return behind", "a member begins to roll back to an outdated version", "False"),
     Mutant("return given", "a member continues to roll back to an outdated version", "False"),
     Mutant("bake store", "the store accepts a raise during a rollback or bake time", "False"),
     Mutant("bake end", "a rollout ends before its bake time", "False"),
-    Mutant("review end", "a rollout ends although it is paused", part="rollback pause"),
+    Mutant("review end", "a rollout ends although it is paused", part="pause"),
     Mutant("review raise", "the version rises during the pause after the canaries", "False"),
     Mutant("command back", "a rollback after an abort has no effect", part="aborted"),
     Mutant("command abort", "an abort ends a rollback halfway"),
@@ -336,7 +346,7 @@ MUTANTS = [
         "False",
     ),
     Mutant("health before", "a member is upgraded whose program may still recover", "True"),
-    Mutant("health down", "the budget ignores unhealthy members"),
+    Mutant("health down", "the budget ignores unhealthy and drained members"),
     Mutant("health after", "the rollout continues after a member became unhealthy"),
     Mutant(
         "health blame",
@@ -369,7 +379,9 @@ MUTANTS = [
         "a rollback passes members whose installation has failed",
         "not member.installed.satisfies(rollout.version)",
     ),
-    Mutant("R40 serve", "a rollback is over while a member does not serve yet", "True"),
+    Mutant(
+        "R40 serve", "a rollback is over while a member does not serve yet", part="members_not_back"
+    ),
     Mutant(
         "turn abandoned",
         "an abandoned turn installs its version",

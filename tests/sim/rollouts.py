@@ -17,14 +17,16 @@ class Rollouts(Scene):
 
     def __init__(self, names="abc", strategy=Strategy(), **config):  # noqa: B008 - it is frozen
         super().__init__(names, **config)
-        self.steer(StartRollout(V("2.0"), "ann", "new", strategy))
+        if strategy is not None:  # else the test begins a rollout of its own
+            self.steer(StartRollout(V("2.0"), "ann", "new", strategy))
+
+    @property
+    def snapshot(self):
+        store = self.cluster.store
+        return snapshot(store.state, self.cluster.store_now_ms, store.identity)
 
     def steer(self, asked):
-        store = self.cluster.store
-        request = apply_command(
-            snapshot(store.state, self.cluster.store_now_ms, store.identity), asked
-        )
-        assert isinstance(self.operate(request), Done)
+        assert isinstance(self.operate(apply_command(self.snapshot, asked)), Done)
 
     def come_to(self, name, step, without=NOTHING):
         """Run until a step begins on a node, but do not end it."""

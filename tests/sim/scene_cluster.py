@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from peerupgrade.core import invariants
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages import effects, inputs
+from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.node import MastershipConfig, NodeCore
@@ -42,7 +43,10 @@ class SceneConfig(ClusterConfig):
     lock_servers: int = 1
     before_versions: frozenset = frozenset()
     installs: bool = True
+    restarts: bool = False
+    prepares: bool = False
     takes_over: bool = False
+    checks: tuple = ()
     probing: Probing | None = None
 
 
@@ -56,6 +60,9 @@ class SceneHost(Host):
         step_ends: how the steps of a node upgrade end.
         unhealthy: why the program's probes fail; "" if they succeed.
         rejects: a release that does not become healthy beside the one that serves.
+        lacks: a release that it cannot prepare.
+        refuses: a version to which its program does not switch.
+        errors: what its checks measure.
     """
 
     votes: tuple = ()
@@ -65,6 +72,9 @@ class SceneHost(Host):
     step_ends: inputs.StepOutcome = inputs.StepOutcome.DONE
     unhealthy: str = ""
     rejects: str = ""
+    lacks: str = ""
+    refuses: str = ""
+    errors: float = 0.0
 
     def end_process(self):
         super().end_process()
@@ -83,6 +93,8 @@ class SceneHost(Host):
         if kind == "probed":
             call, self.probing = self.probing, None
             return inputs.Probed(call, self.unhealthy)
+        if kind == "switched" and str(self.node.membership.switch.switching) == self.refuses:
+            return inputs.SwitchFailed(super().finish(kind).attempt, "a table needs it")
         return super().finish(kind)
 
 
@@ -103,8 +115,9 @@ class SceneCluster(ManualCluster):
         own = self.config
         steps = {StepPhase.BEFORE: own.before_versions}
         config = replace(config, steps=steps, installs=own.installs, takes_over=own.takes_over)
+        config = replace(config, restarts=own.restarts, prepares=own.prepares)
         lock = MastershipConfig(own.lock_servers, own.ttl_s)
-        return NodeCore(config, lock, host.disk, host.draws, probing=own.probing)
+        return NodeCore(config, lock, host.disk, host.draws, probing=own.probing, checks=own.checks)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -138,6 +151,9 @@ class SceneCluster(ManualCluster):
             case effects.StopTurnStep() if self.config.takes_over:
                 order, host.ordered = host.ordered, None
                 self._feed(host, inputs.TurnStepEnded(order, inputs.StepOutcome.FAILED))
+            case effects.MeasureChecks(call):
+                samples = {check.name: Sample(host.errors) for check in self.config.checks}
+                self._feed(host, inputs.ChecksMeasured(call, samples))
             case effects.RunHooks():
                 host.preparing = effect
             case effects.StopHooks():
@@ -166,7 +182,11 @@ class SceneCluster(ManualCluster):
             done = progress.is_installed(host.installed)
             seen = inputs.StepOutcome.DONE if done else inputs.StepOutcome.NOT_DONE
             outcome = seen if progress.step is TurnStep.INSTALL else inputs.StepOutcome.UNKNOWN
-        elif progress.step is TurnStep.RESTART and str(host.installed) == host.rejects:
+            if progress.step is TurnStep.VERIFY:  # it changes nothing, so it runs again
+                outcome = inputs.StepOutcome.NOT_DONE
+        elif (progress.step is TurnStep.PREPARE and str(progress.version) == host.lacks) or (
+            progress.step is TurnStep.RESTART and str(host.installed) == host.rejects
+        ):
             outcome = inputs.StepOutcome.FAILED
         elif outcome is inputs.StepOutcome.DONE:
             self._steps_done.append(progress)

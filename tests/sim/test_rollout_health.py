@@ -243,7 +243,8 @@ def test_a_pause_restarts_the_bake_time():
 
 def test_a_new_bake_time_withdraws_the_admission_floor():
     scene = Rollouts()
-    scene.come_to("a", TurnStep.UNDRAIN, without=commits("raised"))
+    scene.come_to("a", TurnStep.UNDRAIN)
+    scene.run(1.0, without=commits("rollout ended"))
     assert str(scene.record.floor) == "2.0"
     scene.steer(ChangeRollout({"bake_ms": 5000}, "ann"))
     scene.run(3.0)

@@ -367,7 +367,8 @@ def test_a_rollback_holds_the_acting_version():
 
 def test_a_rollback_withdraws_the_admission_floor():
     scene = Rollouts()
-    scene.come_to("a", TurnStep.UNDRAIN, without=commits("raised"))
+    scene.come_to("a", TurnStep.UNDRAIN)
+    scene.run(1.0, without=commits("raised"))
     assert str(scene.record.floor) == "2.0"
     scene.steer(AbortRollout("ann", rollback=True))
     scene.run(60.0)
@@ -378,7 +379,7 @@ def test_a_rollback_withdraws_the_admission_floor():
 def test_no_member_rolls_back_below_the_acting_version():
     scene = Rollouts()
     scene.come_to("a", TurnStep.UNDRAIN)
-    scene.run(5.0, but=[("stepped", "a")])
+    scene.run(5.0)
     assert scene.acting == "2.0"
     with pytest.raises(RefusedError) as refused:
         scene.steer(AbortRollout("ann", rollback=True))

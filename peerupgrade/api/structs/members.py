@@ -39,6 +39,7 @@ class Member(Reachability, frozen=True, kw_only=True):
         operating: version that it behaves as; `operating_revision`: record that it confirmed.
         callback_failure: why it could not switch to the acting version; else empty.
         drained: it takes no new work.
+        has_slot: a rollout or a script may take it down now.
         policy: `suspend` if it has a lease, or `freeze` (keeps operating without the store).
         release: of peerupgrade.
     """
@@ -59,6 +60,7 @@ class Member(Reachability, frozen=True, kw_only=True):
     callback_failure: str | None = None
     health: Health | None = None
     drained: bool | None = None
+    has_slot: bool = False
     policy: str | None = None
     lease_until: str | None = None
     lease_until_ms: int | None = None

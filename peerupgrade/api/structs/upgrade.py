@@ -83,6 +83,7 @@ class EndedRollout(Response, frozen=True, kw_only=True):
         skipped: nodes that were left out.
         cause: why it was rolled back, if no operator requested it.
         task: as for `Rollout`.
+        all_left_out: nothing has happened on any node, because all were skipped or have failed.
     """
 
     id: str = ""
@@ -91,6 +92,7 @@ class EndedRollout(Response, frozen=True, kw_only=True):
     skipped: tuple[str, ...] = ()
     cause: str = ""
     task: str = ""
+    all_left_out: bool = False
     started_at: str | None = None
     started_at_ms: int | None = None
     ended_at: str | None = None
@@ -99,12 +101,17 @@ class EndedRollout(Response, frozen=True, kw_only=True):
 
 
 class Upgrade(Freshness, frozen=True, kw_only=True):
-    """The rollout or task in progress, and the last ones that ended, if any."""
+    """The rollout or task in progress, and the last ones that ended, if any.
+
+    Attributes:
+        switch_pending: the acting version is about to rise, or a node has not confirmed it yet.
+    """
 
     acting: str | None = None
     rollout: Rollout | None = None
     last_rollout: EndedRollout | None = None
     last_task: EndedRollout | None = None
+    switch_pending: bool = False
     warnings: tuple[str, ...] = ()
     blockers: tuple[Blocker, ...] = ()
 

@@ -115,7 +115,10 @@ class TopScreen:
     def _head(self) -> Iterator[Text]:
         answers, old_s = self.answers, time.monotonic() - self.answers.at_s
         headline = make_headline(
-            answers.why.blockers, answers.upgrade.rollout, answers.members.members
+            answers.why.blockers,
+            answers.upgrade.rollout,
+            answers.members.members,
+            answers.members.now_ms,
         )
         name = f"{plain(answers.cluster_name)}: " if answers.cluster_name else ""
         yield Text(

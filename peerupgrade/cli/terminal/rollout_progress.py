@@ -19,9 +19,9 @@ _NAMED_MAX = 10  # more nodes that are down are counted by their step
 async def headline_text(
     client: Client, blockers: Sequence[Blocker] | None, upgrade: Upgrade
 ) -> str:
-    """Say whether an operator is needed; outside of an upgrade, a failed program is no blocker."""
+    """Say whether an operator is needed. Outside of an upgrade, a stopped node is no blocker."""
     members = (await client.members()).members if blockers == () else ()
-    return plain(make_headline(blockers, upgrade.rollout, members).text)
+    return plain(make_headline(blockers, upgrade.rollout, members, upgrade.now_ms).text)
 
 
 def goal_text(rollout: Rollout) -> str:
@@ -38,6 +38,14 @@ def short_progress(rollout: Rollout) -> str:
         counts = Counter(map(step_text, busy))
         parts = [f"{counted(count, 'node')} {step}" for step, count in counts.items()]
     return ", ".join([_bar(rollout), *parts])
+
+
+def waiting_text(upgrade: Upgrade) -> str:
+    """Describe what `--wait` waits for now; "" if the response does not tell."""
+    rollout = upgrade.rollout
+    if rollout is not None:
+        return f"{rollout.task or rollout.version}: {short_progress(rollout)}"
+    return "waiting until every node has switched" if upgrade.switch_pending else ""
 
 
 def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:

@@ -32,10 +32,13 @@ USUAL_EVENTS = (
             HistoryKind.MASTER,
             HistoryKind.UNVERIFIED,
             HistoryKind.ROLLOUT_TO,
+            HistoryKind.TASK,
+            HistoryKind.DOWNGRADE_TO,
             HistoryKind.ROLLOUT_PAUSED,
             HistoryKind.ROLLOUT_ABORTED,
             HistoryKind.ROLLED_BACK,
             DecisionKind.ROLLOUT_ENDED,
+            DecisionKind.DOWNGRADE_REFUSED,
             DecisionKind.RAISED,
             DecisionKind.COMPLETED,
         )

@@ -13,15 +13,21 @@ from peerupgrade.core.model.member import Health, HealthState, Member, is_health
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.service import Service, is_drained, is_unconfirmed, service_of
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.rollout.budget import down_and_budget, down_names, rollout_budget, slot_budget
+from peerupgrade.core.rollout.budget import (
+    down_and_budget,
+    rollout_budget,
+    slot_budget,
+    unconfirmed_members,
+)
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
-    is_drained,
     members_not_back,
     names_in_turn,
     nodes_left,
@@ -70,12 +76,12 @@ def rollout_blockers(
             yield step if is_explained else _with_silence(step, turn.node, now_ms)
     yield from _preparing(snapshot, rollout, now_ms)
     yield from _paused(snapshot, rollout, unreachable)
-    if not rollout.aborted:
+    if rollout.phase is not RolloutPhase.ABORTED:
         if pending:
             yield from _waiting(snapshot, record, rollout, now_ms)
         yield from _down(snapshot, record, unreachable)
         yield from _not_back(snapshot)
-        if not rollout.rollback:
+        if rollout.phase.is_careful:
             yield from _unhealthy(snapshot, rollout, unreachable)
         yield from _unreachable_after(snapshot, rollout, unreachable)
         bake_ms = bakes_until_ms(snapshot)
@@ -163,7 +169,7 @@ def _waiting(
     stage_ms = stage_ends_at_ms(snapshot)
     if now_ms < stage_ms and rollout.pause is None:
         yield reasons.in_stage(rollout, len(upgraded_names(snapshot)), stage_ms, now_ms)
-    freeze = record.freeze_at(now_ms)
+    freeze = record.freeze_at(now_ms) if rollout.kind.obeys_freezes else None
     if now_ms < begins_ms and freeze is not None:
         yield cluster.frozen(freeze)
     elif now_ms < begins_ms:
@@ -173,9 +179,12 @@ def _waiting(
 def _down(
     snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
-    missed = down_names(snapshot).union(unreachable) & pending_names(snapshot)
+    missed = unconfirmed_members(snapshot).union(unreachable) & pending_names(snapshot)
     for member in groups.by_name(snapshot, missed):
-        if is_down(record, member) and not is_below_acting(record, member):
+        service = service_of(record, member)
+        # A member that is switching serves. If its switch fails or lasts, that is its reason.
+        is_down = not service.is_confirmed and service is not Service.SWITCHING
+        if is_down and not is_below_acting(record, member):
             yield reasons.member_down(member, "is down")
         elif member.id in unreachable:
             yield reasons.member_down(member, "is unreachable")
@@ -212,7 +221,7 @@ def _is_sampling(health: Health) -> bool:
 def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]) -> list[Member]:
     """Return upgraded members that are unhealthy or unreachable: resuming would not help."""
     troubled = unhealthy_names(snapshot).union(unreachable)
-    if rollout.rollback or rollout.aborted or not troubled:
+    if not rollout.phase.goes_forward or not troubled:
         return []
     return groups.by_name(snapshot, troubled & upgraded_names(snapshot))
 
@@ -241,7 +250,10 @@ def _no_slot(
     down, budget = down_and_budget(snapshot, member)
     if len(down) >= budget:
         return
-    known_down = dict.fromkeys(down_names(snapshot), "is down")
+    known_down = {
+        name: service_of(record, snapshot.members[name]).value
+        for name in unconfirmed_members(snapshot)
+    }
     known_down |= {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}
     down, budget = down_and_budget(snapshot, member, unreachable)
     if len(down) >= budget:
@@ -262,7 +274,7 @@ def _no_slot(
         for name in sort_naturally({*why, member.id}.difference(unreachable))
         if (slot := snapshot.slots.get(name)) is not None
         and not slot.rollout_id
-        and not (name in snapshot.members and is_down(record, snapshot.members[name]))
+        and not (name in snapshot.members and is_unconfirmed(record, snapshot.members[name]))
     ]
     stopped = unhealthy_names(snapshot)
     overdue = [one for one in idle if now_ms >= one.at_ms + _SLOT_IDLE_MS and one.id not in stopped]
@@ -278,5 +290,5 @@ def _no_slot(
 def _down_since_ms(snapshot: Snapshot, names: Collection[str]) -> int:
     """Return when the last of these members went down; 0 if the store does not know."""
     slots = [slot.at_ms for slot in snapshot.slots.values() if slot.id in names]
-    down = (snapshot.members[name] for name in down_names(snapshot).intersection(names))
+    down = (snapshot.members[name] for name in unconfirmed_members(snapshot).intersection(names))
     return max([*slots, *(member.changed_at_ms for member in down)], default=0)

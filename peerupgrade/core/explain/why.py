@@ -15,8 +15,11 @@ from msgspec.structs import replace
 from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import CONTRACTED, Member
+from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.core.reasons.cluster_reasons import frozen, no_serving_member
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import contracted_early, program_unhealthy, suspended
 from peerupgrade.core.reasons.rollout_reasons import may_need_action, under_way
@@ -40,12 +43,7 @@ def find_blockers(
     if record is None or rollout is None:
         return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
     handled = unfinished_names(snapshot)
-    if rollout.rollback or rollout.downgrade:
-        expected: AbstractSet[str] = snapshot.members.keys()
-    elif rollout.task:  # it installs nothing
-        expected = rollout.rolling_back_set
-    else:
-        expected = handled | rollout.rolling_back_set if rollout.rolling_back else handled
+    expected = _expected_older(snapshot, rollout)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
     found = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
     if not found:
@@ -54,17 +52,35 @@ def find_blockers(
     known = set(shown)
 
     def is_handled(blocker: Blocker) -> bool:
-        if rollout.task:
-            return False  # a task installs nothing
+        if blocker.code is no_serving_member.code:  # the only member has its turn
+            return bool(rollout.turns)
+        if rollout.kind.keeps_versions:
+            return False
         return blocker.code.has(Trait.IN_ROLLOUT) and blocker.subject in handled
 
     def is_covered(blocker: Blocker) -> bool:
         if blocker.code is program_unhealthy.code:
             return blocker.subject in unhealthy or blocker.subject in handled
+        if blocker.code is frozen.code and not rollout.kind.obeys_freezes:
+            return True
         # A freeze, for example, is known to both.
         return is_handled(blocker) or blocker.code.has(Trait.OF_ROLLOUT) or blocker in known
 
     return [*shown, *(blocker for blocker in found if not is_covered(blocker))]
+
+
+def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
+    """Return the members whose older version is the work of the rollout, or is about to change."""
+    match rollout.kind:
+        case RolloutKind.RESTART | RolloutKind.TASK:
+            return frozenset()
+        case RolloutKind.DOWNGRADE:
+            return snapshot.members.keys()
+        case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
+            if rollout.phase is RolloutPhase.ROLLING_BACK:
+                return snapshot.members.keys()
+            handled = unfinished_names(snapshot)
+            return handled | rollout.rolling_back_set if rollout.rolling_back else handled
 
 
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:

@@ -362,6 +362,8 @@ class Master:
         if self.snapshot is not None and record is not None:
             if request.repair or not record.data_layout.is_own_store:  # this renews the fences
                 self._stale = True
+            elif record.downgrade is not None and not record.downgrade.formats_enforced:
+                self._stale = True  # it depends on shared data, which is not broadcast
             # mutant: copy
             elif is_newer(record, self.snapshot.record):  # a later one may have arrived already
                 self.snapshot = self.snapshot.updated(record=record)

@@ -880,8 +880,10 @@ class Membership:
         """Keep the previous version, report the failure and schedule another attempt."""
         if not self.switch.is_current(attempt):
             return []
-        self.failure = error
-        retry = self.timers.set(Timer.RETRY_SWITCH, now + self.switch.fail_switch())
+        self.failure, record = error, self.persisted_state.record
+        is_outdated = record is not None and record.acting != self.switch.switching
+        pause_s = self.switch.fail_switch()
+        retry = self.timers.set(Timer.RETRY_SWITCH, now + (0.0 if is_outdated else pause_s))
         return [retry, Emit(EventName.CALLBACK_FAILED, error), *self.request_next(now)]
 
     def retry_switch(self, now: float) -> list[Effect]:

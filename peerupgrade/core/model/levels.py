@@ -14,7 +14,8 @@ high enough. `LOWEST_LEVEL` never rises: what any release has stored must open i
        shared data can have partitions; members acknowledge a floor directly to the master
     3  values of shared data keep their type; rollouts can run tasks or install an older version;
        commits broadcast only what they have changed
-    4  a downgrade lowers the acting version only after every member has prepared the older release;
+    4  a downgrade lowers the acting version only after every member has prepared the older release,
+       and is undone if a program refuses to switch;
        masters respect the bake time that members ask for
 """
 

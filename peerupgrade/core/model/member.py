@@ -149,11 +149,6 @@ def is_healthy(health: Health | None) -> bool:
     return health is None or health.state is HealthState.HEALTHY
 
 
-def holds_acting_version(member: Member) -> bool:
-    """True if the member's program must be healthy for a raise, and is not known to be (R33)."""
-    return member.health is not None and member.health.required and not is_healthy(member.health)
-
-
 def health_text(health: Health) -> str:
     """Describe a program's health, as a predicate: "is unhealthy: ..."."""
     restarts = f", restarted {health.restarts} times" if health.restarts > 1 else ""

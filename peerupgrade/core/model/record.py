@@ -205,23 +205,8 @@ class ClusterRecord(Struct, frozen=True):
 
     @property
     def rollout_holds_raise(self) -> bool:
-        """True while a rollout holds the acting version, and the admission floor below it.
-
-        It does so while it or a member is rolled back, in a downgrade, while it is paused or has a
-        pause ahead, and until its bake time is over. A probation does not hold the floor, but needs
-        it.
-        """
-        rollout = self.rollout
-        if rollout is None or rollout.task:
-            return False
-        has_pause = rollout.pause is not None or rollout.strategy.canary > 0  # mutant: review raise
-        return (  # mutant: R41 held, bake raise, return raise
-            has_pause
-            or rollout.rollback
-            or rollout.downgrade
-            or bool(rollout.rolling_back)
-            or (not rollout.on_probation and rollout.strategy.delays_raise)
-        )
+        """True while a rollout holds the acting version, and the admission floor below it."""
+        return self.rollout is not None and self.rollout.holds_raise
 
     @property
     def awaits_probation(self) -> bool:

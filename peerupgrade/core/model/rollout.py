@@ -9,6 +9,12 @@ from functools import cached_property
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.rollout_kinds import (
+    RolloutKind,
+    RolloutPhase,
+    derive_kind,
+    derive_phase,
+)
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.versions import Version
 
@@ -132,6 +138,8 @@ class Turn(Struct, frozen=True):
 class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properties
     """An upgrade of all members that the master drives.
 
+    Rules ask for `kind` and `phase`, never for the flags that these are derived from.
+
     Attributes:
         id: unique.
         version: to install on every member.
@@ -155,6 +163,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             is installed. Members keep their versions, so it holds no raise.
         downgrade: whether the members get an older version than they have. The acting version is
             held until the rollout ends.
+        lowers_later: whether a downgrade waits for the members to prepare before it lowers the
+            acting version (R45). It needs protocol level 4.
     """
 
     id: str
@@ -180,29 +190,77 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     on_probation: bool = False
     task: str = ""
     downgrade: bool = False
+    lowers_later: bool = False
+
+    @cached_property
+    def kind(self) -> RolloutKind:
+        """What the rollout does on each node."""
+        return derive_kind(self.task, downgrade=self.downgrade, prepare_only=self.prepare_only)
+
+    @cached_property
+    def phase(self) -> RolloutPhase:
+        """Where the rollout is heading."""
+        return derive_phase(
+            aborted=self.aborted,
+            rollback=self.rollback,
+            on_probation=self.on_probation,
+            lowers_later=self.lowers_later,
+        )
+
+    @property
+    def holds_raise(self) -> bool:
+        """True while it holds the acting version, and the admission floor below it.
+
+        `commit.lua` has the same rule. A probation does not hold the floor, but needs it.
+        """
+        match self.kind:
+            case RolloutKind.RESTART | RolloutKind.TASK:
+                return False
+            case RolloutKind.DOWNGRADE:
+                return True  # mutant: R41 held
+            case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
+                return self._upgrade_holds_raise
+
+    @property
+    def _upgrade_holds_raise(self) -> bool:
+        has_pause = self.pause is not None or self.strategy.canary > 0  # mutant: review raise
+        if has_pause or bool(self.rolling_back):  # mutant: return raise
+            return True
+        match self.phase:
+            case RolloutPhase.ROLLING_BACK | RolloutPhase.ABORTED:
+                return True
+            case RolloutPhase.PROBATION:
+                return False
+            case RolloutPhase.PREPARING | RolloutPhase.RUNNING:
+                return self.strategy.delays_raise  # mutant: bake raise
 
     @property
     def title(self) -> str:
         """What operators call it."""
-        if self.task:
-            return f"the task {self.task!r}"
-        return f"the {'downgrade' if self.downgrade else 'rollout'} to {self.version}"
-
-    @property
-    def can_be_rolled_back(self) -> bool:
-        """True if it installs a newer version, which can be taken back until that is in use."""
-        return not (self.task or self.downgrade)
+        match self.kind:
+            case RolloutKind.RESTART | RolloutKind.TASK:
+                return f"the task {self.task!r}"
+            case RolloutKind.DOWNGRADE:
+                return f"the downgrade to {self.version}"
+            case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
+                return f"the rollout to {self.version}"
 
     @property
     def mark(self) -> str:
         """What is true of the members that it is done with."""
-        return f"are done with {self.task!r}" if self.task else f"have {self.version}"
+        if self.kind.keeps_versions:
+            return f"are done with {self.task!r}"
+        return f"have {self.version}"
 
     def result_text(self, installed: Version) -> str:
         """Say what it has done on a node that has `installed` now."""
-        if self.task:
-            return f"has run {self.task!r}"
-        return f"was {'downgraded' if self.downgrade else 'upgraded'} to {installed}"
+        match self.kind:
+            case RolloutKind.RESTART | RolloutKind.TASK:
+                return f"has run {self.task!r}"
+            case RolloutKind.DOWNGRADE:
+                return f"was downgraded to {installed}"
+            case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
+                return f"was upgraded to {installed}"
 
     def turn_of(self, node_id: str) -> Turn | None:
         """Return the member's turn, if it has one."""
@@ -232,7 +290,11 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
 
 class EndedRollout(Struct, frozen=True):
-    """The last rollout that ended; fields as in `Rollout`, at its end."""
+    """The last rollout that ended; fields as in `Rollout`, at its end.
+
+    Attributes:
+        all_left_out: whether every member that it was to change was skipped, or has failed.
+    """
 
     id: str
     version: Version
@@ -247,3 +309,21 @@ class EndedRollout(Struct, frozen=True):
     prepare_only: bool = False
     task: str = ""
     downgrade: bool = False
+    all_left_out: bool = False
+
+    @property
+    def kind(self) -> RolloutKind:
+        """What the rollout did on each node."""
+        return derive_kind(self.task, downgrade=self.downgrade, prepare_only=self.prepare_only)
+
+    @property
+    def phase(self) -> RolloutPhase:
+        """Where the rollout was heading at its end."""
+        return derive_phase(aborted=self.aborted, rollback=self.rollback)
+
+    @classmethod
+    def of(cls, rollout: Rollout, now_ms: int, *, all_left_out: bool) -> EndedRollout:
+        """Return what is kept of a rollout that ends now."""
+        shared = set(cls.__struct_fields__) & set(Rollout.__struct_fields__)
+        kept = {name: getattr(rollout, name) for name in shared}
+        return cls(**kept, ended_at_ms=now_ms, all_left_out=all_left_out)

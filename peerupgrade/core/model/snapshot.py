@@ -101,12 +101,6 @@ def members_by_name(snapshot: Snapshot) -> Sequence[Member]:
     return [snapshot.members[name] for name in sort_naturally(snapshot.members)]
 
 
-def is_down(record: ClusterRecord, member: Member) -> bool:
-    """True unless the member has confirmed that it operates at the acting version."""
-    confirmed = member.operating_revision >= record.raised_revision
-    return member.membership is not MembershipState.SERVING or not confirmed
-
-
 def is_below_acting(record: ClusterRecord, member: Member) -> bool:
     """True for a member on standby because its software is older than the acting version.
 

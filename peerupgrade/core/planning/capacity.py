@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import join_names, sort_naturally
-from peerupgrade.core.model.snapshot import Snapshot, is_down
+from peerupgrade.core.model.service import is_unconfirmed
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.planning.forecast import After, Batch
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.rollout.members import turn_order
@@ -53,7 +54,7 @@ def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]
         away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)
         is_lost = member.id in unreachable or member.has_lease_ended(snapshot.now_ms)
         reachable = away or not is_lost
-        serves = record is not None and reachable and not is_down(record, member)
+        serves = record is not None and reachable and not is_unconfirmed(record, member)
         is_master, owner = member.id == master, slot.by if slot else ""
         found.append(PlannedNode(member, reachable, is_master, is_master and others, owner, serves))
     return sorted(found, key=lambda node: turn_order(node.member, master, request.strategy))

@@ -10,6 +10,7 @@ from peerupgrade.core.admission import WAITING_RULES, decide_admission
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -118,7 +119,8 @@ def plan_blockers(
         for blocker in request.current_blockers
         if not _is_resolved_by_plan(snapshot, request.version, blocker)
     ]
-    if rollout is not None and rollout.rollback:  # it also undrains members
+    # A rollback also undrains members.
+    if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
         today = [blocker for blocker in today if blocker.code is not rollout_reasons.drained.code]
     raising = raise_blockers(snapshot, snapshot.now_ms)
     for blocker in (*own, *today, *raising):

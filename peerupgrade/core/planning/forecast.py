@@ -73,12 +73,12 @@ def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Fore
     record = view.record
     assert record is not None
     queue, size = _Queue(pending_members(view), record), budget.rollout_budget(view)
-    soak_ms = 0 if rollout.rollback else rollout.strategy.soak_ms
+    soak_ms = rollout.strategy.soak_ms if rollout.phase.is_careful else 0
     batches: list[Batch] = []
     after, now_ms, wait_ms = After.PLACE, snapshot.now_ms, 0
     while queue:
         allowed, taken = len(view.members), list[str]()
-        if not rollout.rollback:
+        if rollout.phase.is_careful:
             allowed = budget.upgrades_before_review(view, rollout)
         while queue and len(taken) < allowed:
             now_ms = may_begin_at_ms(record, rollout, now_ms + wait_ms)
@@ -97,7 +97,7 @@ def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Fore
                 rollout, after = replace(rollout, strategy=strategy), After.RESUME
     ended = replace(rollout, turn_ended_at_ms=now_ms) if batches else rollout
     ends_at_ms = max(now_ms, bakes_until_ms(with_rollout(snapshot, ended)))
-    if not rollout.rollback and not rollout.skipped:
+    if rollout.phase.is_careful and not rollout.skipped:
         ends_at_ms += rollout.strategy.probation_ms
     return Forecast(tuple(batches), ends_at_ms)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -99,7 +100,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     if record is not None and record.acting is not None:
         start = StartRollout(version, "", strategy=strategy, skip=request.skip)
         rollout = new_rollout(snapshot, record, start)
-    is_rollback = rollout is not None and rollout.rollback
+    is_rollback = rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK
     nodes, skip = capacity.planned_nodes(snapshot, request), set(request.skip)
     lacking, done = list[PlannedNode](), list[PlannedNode]()
     for node in nodes:

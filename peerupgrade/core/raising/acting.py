@@ -16,7 +16,8 @@ begins, so the next master can continue at any point.
 
 Between upgrades, the level of the protocol rises as well (see `level`).
 
-A downgrade consists of two commits (see `downgrade`), followed by `settled` as above.
+A downgrade consists of two commits (see `downgrade`), followed by `settled` as above. If a
+program refuses to switch, the cluster can rise again without having settled.
 
 Decisions are only proposed here. The store refuses them if anything has changed in the meantime.
 """
@@ -33,6 +34,7 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
+from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.bake import due_bake
 from peerupgrade.core.raising.blockers import (
@@ -44,11 +46,17 @@ from peerupgrade.core.raising.blockers import (
     is_raise_blocked,
     lowest_installed,
     raise_holds,
+    raise_target,
     repartition_blockers,
     stored_formats,
     verify_blockers,
 )
-from peerupgrade.core.raising.downgrade import enforce_formats, lower_acting, obstacles
+from peerupgrade.core.raising.downgrade import (
+    enforce_formats,
+    lower_acting,
+    obstacles,
+    refuse_downgrade,
+)
 from peerupgrade.core.raising.level import next_level
 from peerupgrade.core.raising.probation import (
     begin_probation,
@@ -228,11 +236,10 @@ def _continue_downgrade(
     """Begin the next phase of a requested downgrade, or refuse it."""
     assert record.downgrade is not None
     target = record.downgrade.version
-    refused = replace(record, downgrade=None)
     found = obstacles(snapshot, target)
     if found:
         why = "; ".join(obstacle.evidence for obstacle in found)
-        return Decision(DecisionKind.DOWNGRADE_REFUSED, refused, why)
+        return Decision(DecisionKind.DOWNGRADE_REFUSED, refuse_downgrade(record, why, now_ms), why)
     if not record.downgrade.formats_enforced:
         return Decision(
             DecisionKind.FORMATS_ENFORCED,
@@ -243,7 +250,7 @@ def _continue_downgrade(
         return None
     if not knowledge.durable:  # mutant: R27d
         why = "the replicas have not confirmed that newer formats are refused"
-        return Decision(DecisionKind.DOWNGRADE_REFUSED, refused, why)
+        return Decision(DecisionKind.DOWNGRADE_REFUSED, refuse_downgrade(record, why, now_ms), why)
     return Decision(DecisionKind.LOWERED, lower_acting(record, target, now_ms), _inputs(snapshot))
 
 
@@ -287,7 +294,7 @@ def _track_upgrade(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> De
     assert record.acting is not None
     if highest is None:
         return None
-    returns = record.rollout is not None and record.rollout.downgrade
+    returns = record.rollout is not None and record.rollout.kind is RolloutKind.DOWNGRADE
     if record.upgrade is None and highest > record.acting and not returns:
         upgrade = UpgradeInProgress(str(record.acting), now_ms)
         return Decision(DecisionKind.BEGAN, replace(record, upgrade=upgrade), _inputs(snapshot))
@@ -298,7 +305,7 @@ def _track_upgrade(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> De
 
 
 def _begin_raise(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
-    target = lowest_installed(snapshot)
+    target = raise_target(snapshot, record)
     assert record.acting is not None
     if record.is_raising or target is None or target <= record.acting:
         return None
@@ -339,7 +346,9 @@ def _continue_raise(
             return None
         return Decision(DecisionKind.PREPARED, replace(record, prepared=target))
     record = with_announced_hooks(record, snapshot)  # members may have joined since
-    raised = replace(record, acting=target, prepared=target, probation=None, bake=None)
+    raised = replace(
+        record, acting=target, prepared=target, probation=None, bake=None, downgraded_from=None
+    )
     return Decision(
         DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
     )

@@ -32,13 +32,12 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.member import (
     AWAITS_BAKE,
-    HealthState,
     Member,
     MembershipState,
-    holds_acting_version,
 )
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.cluster_reasons import bake_time
@@ -104,8 +103,7 @@ def _duration_ms(snapshot: Snapshot) -> int:
 
 
 def _is_unhealthy(member: Member) -> bool:
-    health = member.health
-    return health is not None and health.required and health.state is HealthState.UNHEALTHY
+    return holds_acting_version(member) and is_unhealthy(member)
 
 
 def _is_not_ready(member: Member) -> bool:

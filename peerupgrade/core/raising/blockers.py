@@ -28,10 +28,11 @@ from peerupgrade.core.model.member import (
     STILL_RUNNING,
     Member,
     MembershipState,
-    holds_acting_version,
 )
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.service import holds_acting_version
 from peerupgrade.core.model.snapshot import (
     Snapshot,
     is_below_acting,
@@ -45,7 +46,9 @@ from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
 from peerupgrade.core.reasons import member_reasons as members
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.rollout_reasons import raise_held
+from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held
+
+_RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed switch was given up
 
 
 def lowest_installed(snapshot: Snapshot) -> Version | None:
@@ -90,7 +93,7 @@ def blocking_names(snapshot: Snapshot) -> frozenset[str]:
     if snapshot.record is None or snapshot.record.acting is None:
         return frozenset()
     record = groups.record_without_turns(snapshot)
-    return groups.names_where(snapshot, _is_blocking, record, _target(snapshot, record))
+    return groups.names_where(snapshot, _is_blocking, record, raise_target(snapshot, record))
 
 
 def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) -> bool:
@@ -103,13 +106,60 @@ def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) 
     )
 
 
-def _target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
-    return record.floor if record.is_raising else lowest_installed(snapshot)
+def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
+    """Return the version that the cluster rises to next, if it is above the acting version."""
+    if record.is_raising:
+        return record.floor
+    lowest = lowest_installed(snapshot)
+    if lowest is None or record.downgraded_from is None:
+        return lowest
+    return min(lowest, record.downgraded_from)  # some members may still operate at that version
+
+
+def is_switch_refused(snapshot: Snapshot) -> bool:
+    """True if a program has failed to switch in a downgrade, and the cluster could return (R47)."""
+    record = snapshot.record
+    return record is not None and any(
+        _refuses_downgrade(snapshot, record, member) for member in _blocking_members(snapshot)
+    )
+
+
+def _refuses_downgrade(snapshot: Snapshot, record: ClusterRecord, member: Member) -> bool:
+    """True if the member need not confirm a downgrade before the cluster returns from it.
+
+    Until all have confirmed, every serving member supports both versions (R13). So the cluster may
+    rise to exactly the version that it came from.
+    """
+    came_from = record.downgraded_from
+    if came_from is None or record.level < _RETURNS_LEVEL or not must_confirm(record, member):
+        return False
+    return _has_failed_to_switch(member) and raise_target(snapshot, record) == came_from
+
+
+def _has_failed_to_switch(member: Member) -> bool:
+    return bool(member.failure) and not member.failure.startswith((STILL_RUNNING, CONTRACTED))
+
+
+def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
+    """True if a member must still confirm the acting version, or nobody holds back its raise."""
+    record = snapshot.record
+    if record is None or record.acting is None:
+        return False
+    is_due = has_raise_ahead(snapshot) and not any(raise_holds(record, now_ms))
+    return is_due or not record.is_settled
 
 
 def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
     """True if something blocks a raise of the acting version."""
-    return any(_raise_blockers(snapshot, now_ms, snapshot.members.values()))
+    record, candidates = snapshot.record, snapshot.members.values()
+    if record is None or record.downgraded_from is None:
+        return any(_raise_blockers(snapshot, now_ms, candidates))
+    # mutant: R47
+    refusing = {one.id for one in candidates if _refuses_downgrade(snapshot, record, one)}
+    return any(
+        blocker.code is not members.callback_failed.code or blocker.subject not in refusing
+        for blocker in _raise_blockers(snapshot, now_ms, candidates)
+    )
 
 
 def _raise_blockers(
@@ -124,10 +174,12 @@ def _raise_blockers(
         yield from verify_blockers(snapshot, now_ms)
         return
     yield from _settle_blockers(snapshot, candidates)
+    yield from _unjudged(snapshot, record)  # mutant: R46
     yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
-    yield from bake_blockers(snapshot, now_ms)  # mutant: R50
-    target = _target(snapshot, record)
+    if record.downgraded_from is None:  # else the cluster returns to a version that it has run
+        yield from bake_blockers(snapshot, now_ms)  # mutant: R50
+    target = raise_target(snapshot, record)
     if MembershipState.SERVING not in map(attrgetter("membership"), snapshot.members.values()):
         yield cluster.no_serving_member(record)
     for member in candidates:
@@ -140,10 +192,25 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
     if record.hold is not None and not hold_ended(record, now_ms):
         yield cluster.hold(record)
     freeze = record.freeze_at(now_ms)
-    if freeze is not None:  # mutant: S26 raise
+    # The return from a downgrade that was refused is a way back, which no freeze stops.
+    if freeze is not None and record.downgraded_from is None:  # mutant: S26 raise
         yield cluster.frozen(freeze)
     if record.rollout_holds_raise:  # mutant: turn back
         yield raise_held(record)
+
+
+def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
+    """Yield the node upgrades whose checks begin only when they have ended (R46).
+
+    A member on standby is left out, because its release may be waiting for this very raise.
+    """
+    rollout = record.rollout
+    if rollout is None or rollout.kind.keeps_versions:
+        return
+    for turn in rollout.turns:
+        member = snapshot.members.get(turn.node)
+        if member is not None and member.membership is MembershipState.SERVING:
+            yield not_judged(turn)
 
 
 def _member_blockers(
@@ -210,7 +277,7 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
         reason = members.not_confirmed(record, member)
         if member.failure.startswith(STILL_RUNNING):
             reason = members.still_running(record, member, reason.since_ms)
-        elif member.failure and not member.failure.startswith(CONTRACTED):
+        elif _has_failed_to_switch(member):
             reason = members.callback_failed(
                 member.id, record.acting, member.failure, reason.since_ms
             )
@@ -375,7 +442,9 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     if record is None or record.acting is None or highest is None:
         return []
     last, found = record.rollout_end, []
-    skipped = set(last.skipped if last is not None and last.rollback else ())
+    skipped = set(
+        last.skipped if last is not None and last.phase is RolloutPhase.ROLLING_BACK else ()
+    )
     installed = groups.by_installed(snapshot)
     older = frozenset[str]().union(*(names for one, names in installed if one < highest))
     left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
@@ -387,7 +456,8 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
         elif member.id in older:
             since_ms = record.upgrade.started_at_ms if record.upgrade else 0
             since_ms = since_ms or member.changed_at_ms
-            downgraded = last is not None and last.downgrade and member.installed == last.version
+            was_downgrade = last is not None and last.kind is RolloutKind.DOWNGRADE
+            downgraded = was_downgrade and last is not None and member.installed == last.version
             found.append(
                 members.older_version(
                     member, highest, since_ms, left_out, was_downgraded=downgraded

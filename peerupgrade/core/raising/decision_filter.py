@@ -32,7 +32,7 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:
         return None
-    if record.rollout or record.downgrade or record.repartition:
+    if record.rollout or record.downgrade or record.downgraded_from or record.repartition:
         return None
     if record.is_raising:
         return (blocking_names(snapshot) or None) if record.is_settled else None

@@ -33,6 +33,7 @@ from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.names import join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -85,13 +86,14 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
 
 
 def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Obstacle]:
-    if record.rollout is not None:
+    if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
             Rule.ROLLOUT_UNDER_WAY,
             in_progress(record.rollout),
             how_to_end(record.rollout),
         )
-    if record.upgrade is not None or record.is_raising or record.data != record.acting:
+    is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
+    if is_upgrading or record.is_raising or record.data != record.acting:
         above = [one.id for one in snapshot.members.values() if one.installed != record.acting]
         others = f", and {join_names(above)} have another version installed" if above else ""
         yield Obstacle(
@@ -113,6 +115,21 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
             evidence or f"the cluster has not settled at {record.acting}",
             waiting[0].remedy if waiting else "no action needed: the master records it shortly",
         )
+
+
+def _is_requested_by_rollout(record: ClusterRecord) -> bool:
+    """True if the requested downgrade belongs to the rollout, which has prepared for it."""
+    is_preparing = record.rollout is not None and record.rollout.phase is RolloutPhase.PREPARING
+    return is_preparing and record.downgrade is not None
+
+
+def _follows_aborted_downgrade(record: ClusterRecord) -> bool:
+    """True if members have newer releases only because the last downgrade has not replaced them.
+
+    That looks like an upgrade, but must not stand in the way of a downgrade to the right version.
+    """
+    last = record.rollout_end
+    return last is not None and last.kind is RolloutKind.DOWNGRADE and last.version == record.acting
 
 
 def _member_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]:
@@ -245,11 +262,22 @@ def lower_acting(record: ClusterRecord, target: Version, now_ms: int) -> Cluster
         floor=target,
         prepared=target,
         data=min(record.data, target),
+        upgrade=None,
         downgrade=None,
         downgrades=record.downgrades + 1,
         downgraded_from=record.acting,
         hold=Hold(requested.by, f"downgraded from {record.acting}: {requested.reason}", now_ms),
     )
-    if requested.rollout is None:
+    rollout = requested.rollout or record.rollout
+    if rollout is None:
         return lowered
-    return replace(lowered, hold=record.hold, rollout=requested.rollout)
+    return replace(lowered, hold=record.hold, rollout=replace(rollout, lowers_later=False))
+
+
+def refuse_downgrade(record: ClusterRecord, why: str, now_ms: int) -> ClusterRecord:
+    """Return the record without its requested downgrade; a rollout that asked for it pauses."""
+    rollout = record.rollout
+    if rollout is not None and _is_requested_by_rollout(record):
+        reason = f"the acting version cannot be lowered, because {why}"
+        rollout = replace(rollout, pause=rollout.pause or Hold(record.master, reason, now_ms))
+    return replace(record, downgrade=None, rollout=rollout)

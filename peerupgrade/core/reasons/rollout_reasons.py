@@ -19,6 +19,7 @@ from peerupgrade.core.model.member import Health, HealthState, Member, Slot, hea
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
@@ -31,17 +32,23 @@ def under_way(rollout: Rollout, left: str) -> Blocker:
 
     `left`: names the members that it still has to upgrade or roll back.
     """
-    state, remedy = "is running", how_to_end(rollout)
-    if rollout.aborted:
-        state = "ends after the node upgrades that have begun"
-    elif rollout.rollback:
-        state = "is being rolled back"
-    elif rollout.pause is not None:
-        state, remedy = "is paused", "remove the reason; or end it: peerupgrade upgrade abort"
-        if (rollout.turn_ended_at_ms or rollout.turns) and rollout.can_be_rolled_back:
-            remedy = (
-                "remove the reason; or roll back all nodes: peerupgrade upgrade abort --rollback"
-            )
+    remedy = how_to_end(rollout)
+    match rollout.phase:
+        case RolloutPhase.ABORTED:
+            state = "ends after the node upgrades that have begun"
+        case RolloutPhase.ROLLING_BACK:
+            state = "is being rolled back"
+        case _ if rollout.pause is not None:
+            state, remedy = "is paused", "remove the reason; or end it: peerupgrade upgrade abort"
+            if (rollout.turn_ended_at_ms or rollout.turns) and rollout.kind.can_be_rolled_back:
+                remedy = (
+                    "remove the reason; or roll back all nodes: peerupgrade upgrade abort"
+                    " --rollback"
+                )
+        case RolloutPhase.PREPARING:
+            state = "is being prepared, and has changed nothing yet"
+        case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
+            state = "is running"
     return Blocker(
         under_way.code,
         "",
@@ -63,14 +70,17 @@ def in_progress(rollout: Rollout) -> str:
 
 def how_to_end(rollout: Rollout) -> str:
     """Say how an operator can end a rollout sooner."""
-    if rollout.aborted:
-        return "wait until those nodes serve again; or: peerupgrade upgrade abort --now"
-    if not rollout.rollback and rollout.pause is not None:
-        return "it is paused; to go on: peerupgrade upgrade resume; to end it: upgrade abort"
-    if not rollout.rollback:
-        return f"{_WAIT}; to stop it: peerupgrade upgrade abort"
-    skip = "".join(f"; or: peerupgrade upgrade skip {turn.node}" for turn in rollout.turns[:1])
-    return f"wait until every node has its previous version{skip}"
+    match rollout.phase:
+        case RolloutPhase.ABORTED:
+            return "wait until those nodes serve again; or: peerupgrade upgrade abort --now"
+        case RolloutPhase.ROLLING_BACK:
+            first = rollout.turns[:1]
+            skip = "".join(f"; or: peerupgrade upgrade skip {turn.node}" for turn in first)
+            return f"wait until every node has its previous version{skip}"
+        case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
+            if rollout.pause is None:
+                return f"{_WAIT}; to stop it: peerupgrade upgrade abort"
+            return "it is paused; to go on: peerupgrade upgrade resume; to end it: upgrade abort"
 
 
 def raise_held(record: ClusterRecord) -> Blocker:
@@ -78,8 +88,11 @@ def raise_held(record: ClusterRecord) -> Blocker:
     rollout = record.rollout
     assert rollout is not None
     strategy, version = rollout.strategy, rollout.version
-    if rollout.rollback or rollout.downgrade or rollout.rolling_back:
+    if _all_go_back(rollout) or rollout.rolling_back:
         return rollback(rollout)
+    if rollout.phase is RolloutPhase.ABORTED:
+        evidence = f"{rollout.title} was aborted; the acting version is held until it has ended"
+        return Blocker(baking.code, "", rollout.started_at_ms, evidence, how_to_end(rollout))
     if rollout.pause is not None:
         return paused(rollout.pause)
     if strategy.canary:
@@ -101,12 +114,22 @@ def raise_held(record: ClusterRecord) -> Blocker:
     return Blocker(code, "", rollout.started_at_ms, evidence, action)
 
 
+def not_judged(turn: Turn) -> Blocker:
+    """A raise waits for the end of a node upgrade, after which the node is judged (R46)."""
+    evidence = f"{turn.node} has not completed its upgrade, so it has not been judged yet"
+    return Blocker(baking.code, "", turn.at_ms, evidence, "wait")
+
+
+def _all_go_back(rollout: Rollout) -> bool:
+    return rollout.phase is RolloutPhase.ROLLING_BACK or rollout.kind is RolloutKind.DOWNGRADE
+
+
 @reason("Wait.", Trait.IN_PROGRESS)
 def rollback(rollout: Rollout) -> Blocker:
     """Nodes return to their previous version."""
-    if rollout.rollback or rollout.downgrade:
+    if _all_go_back(rollout):
         action = how_to_end(rollout)
-        how = "is being rolled back" if rollout.rollback else "is in progress"
+        how = "is in progress" if rollout.kind is RolloutKind.DOWNGRADE else "is being rolled back"
         evidence = f"{rollout.title} {how}; the acting version is held until then"
     else:
         action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
@@ -413,7 +436,7 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
 
 def abort_command(rollout: Rollout) -> str:
     """Return how an operator gives up a rollout."""
-    return "upgrade abort --rollback" if rollout.can_be_rolled_back else "upgrade abort"
+    return "upgrade abort --rollback" if rollout.kind.can_be_rolled_back else "upgrade abort"
 
 
 def _after_repair(member: Member, rollout: Rollout) -> str:

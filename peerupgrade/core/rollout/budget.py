@@ -7,13 +7,12 @@ from collections.abc import Collection
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down
+from peerupgrade.core.model.service import is_unconfirmed, is_unhealthy
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting
 from peerupgrade.core.rollout.members import (
-    drained_names,
+    impaired_names,
     is_rolling_back,
-    is_unhealthy,
     names_in_turn,
-    unhealthy_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.stages import upgrades_left
@@ -36,8 +35,7 @@ def down_and_budget(
     budget = rollout_budget(snapshot)
     rolls_back = is_rolling_back(rollout, member)
     if not rolls_back and not is_unhealthy(member):  # else it is down anyway
-        down |= unhealthy_names(snapshot)  # mutant: health down
-        down |= drained_names(snapshot)  # mutant: turn down
+        down |= impaired_names(snapshot)  # mutant: health down
     if not rolls_back:
         if is_below_acting(record, member):
             down.discard(member.id)  # it is down anyway
@@ -56,12 +54,12 @@ def slot_budget(snapshot: Snapshot, member: Member, unreachable: Collection[str]
 
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that the store counts as down when it grants a slot."""
-    return down_names(snapshot).union(snapshot.slots)
+    return unconfirmed_members(snapshot).union(snapshot.slots)
 
 
-def down_names(snapshot: Snapshot) -> frozenset[str]:
+def unconfirmed_members(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that have not confirmed that they operate at the acting version."""
-    return groups.names_where(snapshot, is_down, groups.record_without_turns(snapshot))
+    return groups.names_where(snapshot, is_unconfirmed, groups.record_without_turns(snapshot))
 
 
 def has_too_many_failures(rollout: Rollout) -> bool:

@@ -110,7 +110,7 @@ def changes_of(strategy: Strategy) -> Changes:
 
 def check_has_effect(rollout: Rollout, changes: Changes) -> None:
     """Refuse options that concern a newer version, if the rollout installs none."""
-    if _OF_NEW_VERSION & set(changes) and not rollout.can_be_rolled_back:
+    if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
         raise RefusedError(
             f"{rollout.title} installs nothing new, so there is nothing to bake or to roll back",
             rule=Rule.NOTHING_TO_ROLL_BACK,

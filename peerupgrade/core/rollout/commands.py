@@ -19,6 +19,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
@@ -300,7 +301,7 @@ def _start(snapshot: Snapshot, record: ClusterRecord, command: StartRollout) -> 
     require_level(snapshot, *command.strategy.needs_level())
     rollout = new_rollout(snapshot, record, command)
     all_have_it = all(member.installed.satisfies(version) for member in snapshot.members.values())
-    if all_have_it and not rollout.rollback:
+    if all_have_it and rollout.phase.goes_forward:
         raise RefusedError(
             f"every member has {version} or newer",
             rule=Rule.NOTHING_TO_DO,
@@ -326,7 +327,8 @@ def _candidate_hint(newer: Version, version: Version) -> str:
 
 
 def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    if rollout.rollback or not any(member.prepares for member in snapshot.members.values()):
+    can_prepare = any(member.prepares for member in snapshot.members.values())
+    if not (rollout.phase.goes_forward and can_prepare):
         raise RefusedError(
             f"no node has to prepare {rollout.version}",
             rule=Rule.NOTHING_TO_DO,
@@ -385,7 +387,8 @@ def _check_supported(
 
 
 def _change(snapshot: Snapshot, rollout: Rollout, command: _RolloutCommand) -> tuple[Rollout, str]:
-    if rollout.aborted and not isinstance(command, AbortRollout | SkipNode | RetryNode):
+    is_aborted = rollout.phase is RolloutPhase.ABORTED
+    if is_aborted and not isinstance(command, AbortRollout | SkipNode | RetryNode):
         raise _already_aborted(rollout)
     match command:
         case ChangeRollout():
@@ -413,7 +416,7 @@ def _already_aborted(rollout: Rollout) -> RefusedError:
     down = join_names([turn.node for turn in rollout.turns])
     ends = f"it ends when {down} is back" if down else "it ends in a moment"
     restore = "; to restore the previous versions: upgrade abort --rollback"
-    restore = restore if rollout.can_be_rolled_back else ""
+    restore = restore if rollout.kind.can_be_rolled_back else ""
     return RefusedError(
         f"{rollout.title} is aborted already: {ends}",
         rule=Rule.ABORTED,
@@ -423,7 +426,7 @@ def _already_aborted(rollout: Rollout) -> RefusedError:
 
 def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
     """Refuse changes without effect: a rollback has no soak time, windows, bake time or canary."""
-    if rollout.rollback and not _IN_ROLLBACK & set(changes):
+    if not rollout.phase.is_careful and not _IN_ROLLBACK & set(changes):
         raise RefusedError(
             f"the rollout to {rollout.version} is being rolled back, which this does not affect",
             rule=Rule.ROLLING_BACK,
@@ -439,7 +442,7 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
     node, turn = command.node, rollout.turn_of(command.node)
     check_member(snapshot, rollout, node)
     ends_step = command.now and turn is not None
-    if rollout.aborted and not ends_step:
+    if rollout.phase is RolloutPhase.ABORTED and not ends_step:
         raise _already_aborted(rollout)
     left = skip_member(snapshot, take_in(rollout, node), node, now=command.now)
     if left == rollout:
@@ -454,7 +457,7 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
 
 
 def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple[Rollout, str]:
-    if command.rollback and not rollout.can_be_rolled_back:
+    if command.rollback and not rollout.kind.can_be_rolled_back:
         raise RefusedError(
             f"{rollout.title} cannot be rolled back",
             rule=Rule.NOTHING_TO_ROLL_BACK,
@@ -467,10 +470,14 @@ def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple
         if back == rollout:
             raise _already_rolling_back(snapshot, rollout)
         return back, HistoryKind.ROLLED_BACK
-    if rollout.rollback:  # mutant: command abort
-        raise _already_rolling_back(snapshot, rollout)
-    if rollout.aborted and not (command.now and rollout.turns):
-        raise _already_aborted(rollout)
+    match rollout.phase:
+        case RolloutPhase.ROLLING_BACK:
+            raise _already_rolling_back(snapshot, rollout)  # mutant: command abort
+        case RolloutPhase.ABORTED:
+            if not (command.now and rollout.turns):
+                raise _already_aborted(rollout)
+        case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
+            pass
     turns = tuple(abandon_turn(turn, now=command.now) for turn in rollout.turns)
     ended = replace(rollout, turns=turns, preparing=(), pause=None, aborted=True)
     return ended, HistoryKind.ROLLOUT_ABORTED
@@ -526,7 +533,7 @@ def _resume(snapshot: Snapshot, rollout: Rollout) -> Rollout:
                 rule=Rule.TURN_STOPPED,
                 hint=f"peerupgrade upgrade retry {turn.node}, or upgrade skip {turn.node}",
             )
-    for member, why in () if rollout.rollback else failed_after_upgrade(snapshot):
+    for member, why in failed_after_upgrade(snapshot) if rollout.phase.is_careful else ():
         raise RefusedError(
             why,
             rule=Rule.UNHEALTHY,
@@ -545,13 +552,14 @@ def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
     if preparation in failed_preparations(snapshot, rollout):
         return retry_preparations(lift_pause_of(rollout, node), (preparation,), snapshot.now_ms)
     turn, pending = rollout.turn_of(node), {member.id for member in pending_members(snapshot)}
-    is_left_out = turn is None and node in rollout.failed and not rollout.aborted
+    is_aborted = rollout.phase is RolloutPhase.ABORTED
+    is_left_out = turn is None and node in rollout.failed and not is_aborted
     if is_left_out and node not in pending:  # else it is rolled back
         return take_in(rollout, node)
     progress = turn_progress(snapshot.members.get(node), turn) if turn is not None else None
     if turn is None or progress is None or not is_stopped(progress, turn):
         check_member(snapshot, rollout, node)
-        if rollout.aborted:
+        if is_aborted:
             raise _already_aborted(rollout)
         returns = (turn is not None and turn.abandoned) or node in rollout.failed
         raise RefusedError(

@@ -5,6 +5,9 @@ stored must be readable for it. `raising/downgrade` ensures both: it lowers the 
 first, and the same commit begins the rollout. If the acting version is low enough already, only the
 rollout begins. It takes no member down before all have confirmed the lower version, and holds the
 acting version until its end. Everything else is as in an upgrade.
+
+If members have a prepare step, the rollout begins first, and the master asks for the lower acting
+version once all have prepared (R45). So a release that they cannot get changes nothing.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ from peerupgrade.core.rollout.changes import changes_of, check_has_effect, leave
 from peerupgrade.errors import RefusedError
 
 _LEVEL = 3
+_PREPARES_FIRST_LEVEL = 4
 
 
 class StartDowngrade(Struct, frozen=True):
@@ -61,11 +65,21 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
     assert record is not None
     assert record.acting is not None
     rollout = new_downgrade(snapshot, record, command)
-    if rollout.version < record.acting:
+    if rollout.version < record.acting and _prepares_first(snapshot, record, rollout):
+        rollout = replace(rollout, lowers_later=True)
+    elif rollout.version < record.acting:
         request = RequestDowngrade(rollout.version, command.by, command.reason)
         return request_downgrade(snapshot, request, rollout)
     kind = f"{HistoryKind.DOWNGRADE_TO} {rollout.version}"
     return SetRollout(record.revision, rollout, kind, command.by, command.reason)
+
+
+def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
+    """True if a member has something to prepare, and every possible master would wait for it."""
+    return record.level >= _PREPARES_FIRST_LEVEL and any(
+        member.prepares and member.id not in rollout.skipped_set
+        for member in snapshot.members.values()
+    )
 
 
 def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowngrade) -> Rollout:

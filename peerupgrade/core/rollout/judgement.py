@@ -60,7 +60,7 @@ class Judgement:
         if rollout is None or progress is None or progress.state is not TurnState.ENDED:
             return ""
         leaves = {*rollout.skipped, *rollout.rolling_back}
-        if rollout.rollback or membership.config.id in leaves:
+        if not rollout.phase.is_careful or membership.config.id in leaves:
             return ""
         has_it = membership.config.installed.satisfies(rollout.version)
         return progress.turn if has_it and is_work_of(rollout, progress) else ""

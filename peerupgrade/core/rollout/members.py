@@ -10,12 +10,20 @@ from operator import attrgetter
 from typing import Any, TypeAlias
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import HealthState, Member, is_healthy
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState
+from peerupgrade.core.model.rollout import Rollout, TurnProgress
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.snapshot import Snapshot, is_down, once_for_each
+from peerupgrade.core.model.service import (
+    is_drained,
+    is_impaired,
+    is_unconfirmed,
+    is_unhealthy,
+    may_be_unhealthy,
+)
+from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
 
 _LABEL, _LAST = "upgrade", "last"
@@ -92,7 +100,7 @@ def _place(record: ClusterRecord, member: Member) -> tuple[Any, ...] | None:
     is_left_out = member.id in rollout.skipped_set and not rolls_back_alone
     if is_left_out or not needs_turn(record, rollout, member):
         return None
-    if rollout.rollback:  # in reverse order
+    if rollout.phase is RolloutPhase.ROLLING_BACK:  # in reverse order
         return member.id == record.master, upgrade_number(rollout, member)
     return not rolls_back_alone, _rank(member, record.master, rollout.strategy)
 
@@ -106,7 +114,7 @@ def names_in_turn(snapshot: Snapshot) -> frozenset[str]:
 
 def is_rolling_back(rollout: Rollout, member: Member) -> bool:
     """True if the rollout returns this member to its previous version."""
-    return rollout.rollback or member.id in rollout.rolling_back_set
+    return rollout.phase is RolloutPhase.ROLLING_BACK or member.id in rollout.rolling_back_set
 
 
 def needs_turn(record: ClusterRecord, rollout: Rollout, member: Member) -> bool:
@@ -114,16 +122,19 @@ def needs_turn(record: ClusterRecord, rollout: Rollout, member: Member) -> bool:
 
     A task has to begin on every member.
     """
-    if rollout.task:
-        return not _is_in(rollout, member.turn_progress)
     if is_rolling_back(rollout, member):
         if passed_by_raise(record, rollout, [member]) is not None:  # mutant: return behind
             return False  # a member has restored a raise that the store had lost
         return not has_version_back(rollout, member)
-    if rollout.downgrade:
-        assert record.acting is not None
-        return member.installed > rollout.version >= record.acting
-    return not member.installed.satisfies(rollout.version)
+    match rollout.kind:
+        case RolloutKind.RESTART | RolloutKind.TASK:
+            return not _is_in(rollout, member.turn_progress)
+        case RolloutKind.DOWNGRADE:
+            assert record.acting is not None
+            may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
+            return may_serve and member.installed > rollout.version
+        case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
+            return not member.installed.satisfies(rollout.version)
 
 
 def has_version_back(rollout: Rollout, member: Member) -> bool:
@@ -145,7 +156,7 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
 
 def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
     """True if a member's latest upgrade or task is the work of this rollout."""
-    if progress is None or rollout.task:
+    if progress is None or rollout.kind.keeps_versions:
         return _is_in(rollout, progress)
     return version_replaced(rollout, progress) is not None
 
@@ -183,35 +194,24 @@ def parse_id(id_: str) -> tuple[int, ...]:
 
 def target_version(rollout: Rollout, member: Member) -> Version:
     """Return the version that the rollout installs on the member; for a task, what it has."""
-    if rollout.task:
+    if rollout.kind.keeps_versions:
         return member.installed
     earlier = version_before(rollout, member) if is_rolling_back(rollout, member) else None
     return rollout.version if earlier is None else earlier
 
 
-def is_unhealthy(member: Member) -> bool:
-    """True if the program is known to be unhealthy."""
-    return member.health is not None and member.health.state is HealthState.UNHEALTHY
-
-
 def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
     """Return members whose program is not known to be healthy, unless an operator skipped them."""
-    return groups.names_where(snapshot, _may_be_unhealthy) - _skipped_by_operator(snapshot)
+    return groups.names_where(snapshot, may_be_unhealthy) - _skipped_by_operator(snapshot)
 
 
-def _may_be_unhealthy(member: Member) -> bool:
-    return not is_healthy(member.health)
+def impaired_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members whose program is unhealthy, unproven or drained, unless they are skipped.
 
-
-def drained_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members that are still drained, unless an operator skipped them."""
-    return groups.names_where(snapshot, is_drained) - _skipped_by_operator(snapshot)
-
-
-def is_drained(member: Member) -> bool:
-    """True if the member was drained for an upgrade and has not been undrained since."""
-    # mutant: turn undraining
-    return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED
+    An operator who skips such a member tells the rollout to go on without it.
+    """
+    impaired = groups.names_where(snapshot, is_impaired, groups.record_without_turns(snapshot))
+    return impaired - _skipped_by_operator(snapshot)
 
 
 def _skipped_by_operator(snapshot: Snapshot) -> frozenset[str]:
@@ -284,7 +284,7 @@ def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
 def members_not_back(snapshot: Snapshot) -> list[Member]:
     """List the members that were rolled back and do not serve yet, unless they were skipped."""
     rollout = snapshot.record.rollout if snapshot.record is not None else None
-    if rollout is None or not rollout.rollback:
+    if rollout is None or rollout.phase is not RolloutPhase.ROLLING_BACK:
         return []
     return groups.by_name(snapshot, _names_where(snapshot, _is_not_back) - names_in_turn(snapshot))
 
@@ -296,7 +296,7 @@ def _is_not_back(record: ClusterRecord, member: Member) -> bool:
         is_work_of(rollout, member.turn_progress)
         and member.id not in rollout.skipped_set
         and not needs_turn(record, rollout, member)
-        and (is_drained(member) or is_down(record, member))
+        and (is_drained(member) or is_unconfirmed(record, member))
     )
 
 

@@ -44,6 +44,7 @@ from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, is_healthy
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.turns import drain_waits, short_note
@@ -160,7 +161,7 @@ class NodeUpgrade:
         return (
             progress.partly_installed
             and progress.undo_began is None
-            and progress.step in (TurnStep.INSTALL, TurnStep.RESTART)
+            and progress.step in (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART)
             and record is not None
             and record.acting is not None
             and progress.before >= record.acting
@@ -236,7 +237,9 @@ class NodeUpgrade:
         if rollout is None or turn.task or turn.restores:
             return False
         # Turns that release 0.1 has stored do not say that they restore.
-        rolls_back = rollout.rollback or turn.node in rollout.rolling_back_set
+        rolls_back = (
+            rollout.phase is RolloutPhase.ROLLING_BACK or turn.node in rollout.rolling_back_set
+        )
         return not rolls_back and self.membership.config.installed > turn.version
 
     def _version_before(self, last: TurnProgress | None, *, task: bool) -> Version:

@@ -9,13 +9,14 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down, once_for_each
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.service import is_unconfirmed, is_unhealthy
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, once_for_each
 from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
     is_last,
     is_rolling_back,
-    is_unhealthy,
     pending_members,
     pending_names,
     target_version,
@@ -105,7 +106,9 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
     rollbacks, nor to members below the acting version, which need the upgrade to operate at all.
     """
     record = snapshot.record
-    if record is None or record.rollout is None or record.rollout.aborted:
+    if record is None or record.rollout is None:
+        return
+    if record.rollout.phase is RolloutPhase.ABORTED:
         return
     assert record.floor is not None
     rollout, floor = record.rollout, record.floor
@@ -140,9 +143,9 @@ def _most_urgent_first(
     A pause does not delay the rollback of an unhealthy member.
     """
     pending = pending_members(snapshot)
-    if rollout.rollback and rollout.pause is None:
+    if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:
         return iter(pending)
-    if rollout.rollback or not upgrades_allowed:
+    if not upgrades_allowed:
         names = rollout.rolling_back_set & pending_names(snapshot)
         return islice((member for member in pending if member.id in names), len(names))
     urgent = rollout.rolling_back_set | groups.names_where(snapshot, _is_first)
@@ -166,21 +169,35 @@ def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool
 
 
 def _may_upgrade_now(snapshot: Snapshot, now_ms: int) -> bool:
-    """True unless a pause, time or unhealthy node delays upgrades; rollbacks do not wait.
-
-    A rollout that only prepares upgrades nobody.
-    """
+    """True unless a pause, time or unhealthy node delays upgrades; rollbacks do not wait."""
     record = snapshot.record
     assert record is not None
     assert record.rollout is not None
     rollout = record.rollout
-    if rollout.prepare_only or rollout.pause is not None or has_too_many_failures(rollout):
+    if rollout.pause is not None or has_too_many_failures(rollout):
         return False
-    if rollout.downgrade and record.downgraded_from is not None:  # mutant: R41
-        return False  # R41: an older release could not return to service yet
+    if not _takes_nodes_down(record, rollout):
+        return False
     # mutant: turn soak, turn unhealthy
     waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))
     return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
+
+
+def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
+    """True if the kind and the phase of the rollout let further nodes get what it brings."""
+    match rollout.phase:
+        case RolloutPhase.PREPARING | RolloutPhase.ROLLING_BACK | RolloutPhase.ABORTED:
+            return False
+        case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
+            pass
+    match rollout.kind:
+        case RolloutKind.PREPARATION:
+            return False
+        case RolloutKind.DOWNGRADE:
+            # An older release cannot return to service before all have confirmed its version (R41).
+            return record.downgraded_from is None  # mutant: R41
+        case RolloutKind.UPGRADE | RolloutKind.RESTART | RolloutKind.TASK:
+            return True
 
 
 def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()) -> bool:
@@ -189,7 +206,7 @@ def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[st
     if record is None or not members or not snapshot.verified:  # mutant: turn handover
         return False
     return members[0].id == record.master and any(
-        other.id not in unreachable and not is_down(record, other)
+        other.id not in unreachable and not is_unconfirmed(record, other)
         for other in snapshot.members.values()
         if other.id != record.master
     )

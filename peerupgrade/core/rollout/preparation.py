@@ -7,8 +7,9 @@ has prepared; a failed one stays there for an operator.
 
     give order -> (the member prepares) -> remove order
 
-Members without a prepare step, and those that are down, are not waited for. Rollbacks prepare
-nothing, because the previous version was installed before.
+Members without a prepare step are not waited for. Those that are down are waited for only before
+a downgrade lowers the acting version. An upgrade that is rolled back prepares nothing, because the
+previous version was installed before.
 """
 
 from __future__ import annotations
@@ -22,7 +23,8 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, is_down, once_for_each
+from peerupgrade.core.model.service import is_unconfirmed
+from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, once_for_each
 from peerupgrade.core.rollout.members import (
     is_rolling_back,
     parse_id,
@@ -53,7 +55,9 @@ def unprepared_names(snapshot: Snapshot) -> frozenset[str]:
 def _must_prepare(record: ClusterRecord, member: Member) -> bool:
     rollout = record.rollout
     assert rollout is not None
-    return not (rollout.task or is_rolling_back(rollout, member) or has_prepared(rollout, member))
+    if rollout.kind.keeps_versions or is_rolling_back(rollout, member):
+        return False
+    return not has_prepared(rollout, member)
 
 
 def due_to_prepare(snapshot: Snapshot, unreachable: Collection[str]) -> frozenset[str]:
@@ -66,7 +70,7 @@ def due_to_prepare(snapshot: Snapshot, unreachable: Collection[str]) -> frozense
 
 
 def _is_up(record: ClusterRecord, member: Member) -> bool:
-    return not is_down(record, member) or is_below_acting(record, member)  # mutant: R31t
+    return not is_unconfirmed(record, member) or is_below_acting(record, member)  # mutant: R31t
 
 
 def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
@@ -95,7 +99,7 @@ def next_preparations(
     assert record is not None
     rollout = record.rollout
     assert rollout is not None
-    due = frozenset[str]() if rollout.aborted else due_to_prepare(snapshot, unreachable)
+    due = due_to_prepare(snapshot, unreachable) if rollout.phase.goes_forward else frozenset()
     kept = tuple(turn for turn in rollout.preparing if turn.node in due)
     others = due.difference(turn.node for turn in kept)
     if rollout.pause is not None or not others:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.stages import parse_stages
 from peerupgrade.core.rollout.budget import rollout_budget
@@ -79,7 +80,7 @@ def _remaining_s(snapshot: Snapshot, rollout: Rollout, waiting: int) -> float | 
     left_ms = max(left_ms, soaks_until_ms(snapshot) - now_ms if waiting else 0.0, 0.0)
     batches = ceil(waiting / rollout_budget(snapshot))
     left_ms += batches * turn_ms
-    if not rollout.rollback:
+    if rollout.phase.is_careful:
         stages = parse_stages(strategy.stages)[rollout.stages_done :] if waiting else ()
         left_ms += max(0, batches - (not rollout.turns)) * strategy.soak_ms
         left_ms += sum(stage.wait_ms or 0 for stage in stages)
@@ -136,8 +137,10 @@ def _preparation(rollout: Rollout, member: Member) -> TurnProgress | None:
 
 def outcome(end: EndedRollout) -> str:
     """Return how a rollout ended: "done", "prepared", "aborted" or "rolled back"."""
-    if end.aborted:
-        return "aborted"
-    if end.prepare_only:
-        return "prepared"
-    return "rolled back" if end.rollback else "done"
+    match end.phase:
+        case RolloutPhase.ABORTED:
+            return "aborted"
+        case RolloutPhase.ROLLING_BACK:
+            return "rolled back"
+        case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
+            return "prepared" if end.kind is RolloutKind.PREPARATION else "done"

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.member import MembershipState, Slot, slot_owner
 from peerupgrade.core.model.rollout import Turn
-from peerupgrade.core.model.snapshot import Snapshot, is_down
+from peerupgrade.core.model.service import is_unconfirmed
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.budget import members_down_in_store, rollout_budget, slot_budget
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.turns import goes_down, is_over
@@ -74,7 +75,7 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
     if member.membership is MembershipState.STANDBY:  # it counts as down even without the slot
         return ReturnSlot(slot.id, slot.by, SlotOutcome.UNUSED)
     record = snapshot.record
-    if record is not None and record.rollout is not None and is_down(record, member):
+    if record is not None and record.rollout is not None and is_unconfirmed(record, member):
         return None  # the store would refuse, which delays all other slots
     # A slot that the store had lost and that was taken again may not record the restart.
     seen_down = slot.was_away or slot.incarnation != member.incarnation

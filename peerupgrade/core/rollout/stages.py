@@ -26,7 +26,7 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
 
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
     """Return the stage if all its members have been upgraded, and others have not."""
-    if rollout.rollback or rollout.turns or upgrades_left(snapshot, rollout):
+    if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
     return current_stage(rollout) if pending_names(snapshot) else None
 

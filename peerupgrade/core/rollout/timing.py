@@ -5,9 +5,10 @@ from __future__ import annotations
 from peerupgrade.core.calendar.dates import moment_ms
 from peerupgrade.core.calendar.windows import opens_at_ms
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member, holds_acting_version
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.service import holds_acting_version
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.members import last_joined_ms, unhealthy_names, upgraded_names
 
@@ -16,10 +17,12 @@ _RECOVERY_MS = 10_000
 
 def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int:
     """Return when nodes may be taken down next; `now_ms` if they may be now, or for a rollback."""
-    if rollout.rollback:  # mutant: turn window
+    if not rollout.phase.is_careful:  # mutant: turn window
         return now_ms
     strategy = rollout.strategy
     opens_ms = opens_at_ms(strategy.windows, max(now_ms, moment_ms(strategy.not_before)))
+    if not rollout.kind.obeys_freezes:
+        return opens_ms
     while freeze := record.freeze_at(opens_ms):  # mutant: S26 turn
         opens_ms = opens_at_ms(strategy.windows, freeze.ends_at_ms)
     return opens_ms
@@ -33,7 +36,7 @@ def soaks_until_ms(snapshot: Snapshot) -> int:
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None
-    if rollout is None or not rollout.strategy.soak_ms or rollout.rollback:
+    if rollout is None or not rollout.strategy.soak_ms or not rollout.phase.is_careful:
         return 0
     began_ms = max(rollout.turn_ended_at_ms, last_joined_ms(snapshot, upgraded_names(snapshot)))
     return began_ms + rollout.strategy.soak_ms if began_ms else 0
@@ -55,7 +58,7 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None
-    if rollout is None or not rollout.strategy.bake_ms or rollout.rollback or rollout.aborted:
+    if rollout is None or not rollout.strategy.bake_ms or not rollout.phase.goes_forward:
         return 0
     installed = groups.by_installed(snapshot)
     have = frozenset[str]().union(*(n for one, n in installed if one.satisfies(rollout.version)))

@@ -12,7 +12,7 @@ What is due for several members at the same time is one step.
 
 Before the first turn, the members prepare; see `preparation`.
 
-Operator commands are in `commands`.
+How a rollout ends is in `ending`, and operator commands are in `commands`.
 """
 
 from __future__ import annotations
@@ -22,15 +22,12 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
-from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import EndedRollout, Rollout, Turn, TurnStep
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
-from peerupgrade.core.raising.blockers import has_raise_ahead
 from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
@@ -38,11 +35,12 @@ from peerupgrade.core.rollout.changes import (
     roll_back_all,
     skip_member,
 )
+from peerupgrade.core.rollout.decisions import changed, for_history, paused_by
+from peerupgrade.core.rollout.ending import end_phase
 from peerupgrade.core.rollout.members import (
     changed_members,
     failed_after_upgrade,
     is_rolling_back,
-    members_not_back,
     passed_by_raise,
     pending_names,
     target_version,
@@ -52,12 +50,10 @@ from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.preparation import (
     failed_preparations,
     next_preparations,
-    unprepared_names,
 )
-from peerupgrade.core.rollout.progress import outcome
 from peerupgrade.core.rollout.slots import has_slot
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage, stage_ends_at_ms
-from peerupgrade.core.rollout.timing import is_baking, recovers_until_ms
+from peerupgrade.core.rollout.timing import recovers_until_ms
 from peerupgrade.core.rollout.turns import (
     installs_version,
     is_over,
@@ -67,37 +63,6 @@ from peerupgrade.core.rollout.turns import (
 )
 
 _CANARY, _FAILURES, _STAGE = "canary", "failures", "stage"  # what pauses a rollout
-
-
-def _is_finished(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> bool:
-    """True if nothing is left to do, and no pause or bake time holds the acting version.
-
-    A rollout with a probation then continues until the acting version has risen.
-    """
-    if rollout.aborted:
-        return True
-    if rollout.prepare_only:
-        return rollout.pause is None and not unprepared_names(snapshot)
-    # mutant: review end
-    if pending_names(snapshot) or (rollout.pause is not None and not rollout.rollback):
-        return False
-    if rollout.rollback:
-        return not members_not_back(snapshot)  # mutant: R40 serve
-    if failed_after_upgrade(snapshot):
-        return False
-    if rollout.on_probation:
-        return not has_raise_ahead(snapshot)
-    return not is_baking(snapshot, now_ms)
-
-
-def _holds_its_own_probation(snapshot: Snapshot, rollout: Rollout) -> bool:
-    """True if the raise waits for members that were rolled back, and the rollout for the raise.
-
-    Members that were rolled back hold the acting version until the rollout ends. If operators then
-    upgrade them by hand, a rollout with a probation would never end.
-    """
-    waits = rollout.on_probation and bool(rollout.rolling_back) and not rollout.rollback
-    return waits and not pending_names(snapshot) and has_raise_ahead(snapshot)
 
 
 def rollout_decision(
@@ -135,16 +100,16 @@ def rollout_decision(
         if installs is not None and installs < record.acting:  # mutant: return given
             kept = replace_turn(rollout, abandon_turn(turn))
             why = f"{turn.node} keeps its version: the cluster now acts at {record.acting}"
-            return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, kept, why)
+            return changed(DecisionKind.ROLLOUT_ADJUSTED, record, kept, why)
         if is_stopped(turn_progress(member, turn), turn):  # mutant: turn fail
             step = _handle_failure(snapshot, rollout, turn, now_ms)
             if step is not None:
                 return step
-    if not rollout.turns and not rollout.rollback and not rollout.aborted:
+    if not rollout.turns and rollout.phase.goes_forward:
         paused = _pause_for_review(snapshot, rollout, now_ms)
         if paused is not None:
             return paused
-    finished = None if rollout.turns else _finish(snapshot, rollout, now_ms)
+    finished = None if rollout.turns else end_phase(snapshot, rollout, now_ms)
     if finished is not None:
         return finished
     # R29: the slot must be acknowledged before the turn is given.
@@ -161,14 +126,14 @@ def rollout_decision(
             member.id,
             target_version(rollout, member),
             now_ms,
-            restores=rollout.downgrade or is_rolling_back(rollout, member),
+            restores=rollout.kind is RolloutKind.DOWNGRADE or is_rolling_back(rollout, member),
             task=rollout.task,
         )
         for number, member in enumerate(members)
     )
     given = replace(rollout, turns=(*rollout.turns, *turns))
     have = "; ".join(f"{member.id} has {member.installed}" for member in members)
-    return _commit(DecisionKind.TURN_GIVEN, record, given, have)
+    return changed(DecisionKind.TURN_GIVEN, record, given, have)
 
 
 def _prepare(
@@ -184,8 +149,8 @@ def _prepare(
             return step
     if preparing == rollout.preparing:
         return None
-    names = _names([turn.node for turn in preparing]) or "none is left"
-    return _commit(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
+    names = for_history([turn.node for turn in preparing]) or "none is left"
+    return changed(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
 
 
 def _end_turns(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
@@ -210,7 +175,7 @@ def _end_turns(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
         turns_duration_ms=rollout.turns_duration_ms + sum(now_ms - turn.at_ms for turn in done),
     )
     texts = "; ".join(turn_text(turn, members.get(turn.node)) for turn in over)
-    return _commit(DecisionKind.TURN_ENDED, record, ended, texts)
+    return changed(DecisionKind.TURN_ENDED, record, ended, texts)
 
 
 def _handle_failure(
@@ -233,10 +198,10 @@ def _handle_failure(
         half = progress is not None and progress.partly_installed
         left = _leave_out(snapshot, rollout, turn.node, restores=half and not is_left_out)
         why += f"; {turn.node} is left out"
-        return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, left, why)
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, left, why)
     if rollout.pause is not None:
         return None
-    return _pause(record, rollout, turn.node, why, now_ms)
+    return paused_by(record, rollout, turn.node, why, now_ms)
 
 
 def _handle_failed_after_upgrade(
@@ -247,38 +212,39 @@ def _handle_failed_after_upgrade(
     assert record is not None
     rollout = record.rollout
     assert rollout is not None
+    on_probation = rollout.phase is RolloutPhase.PROBATION
     found = [  # mutant: turn moment
         (member, why)
         for member, why in failed_after_upgrade(snapshot, failed)
-        if member.id in failed or rollout.on_probation or now_ms >= recovers_until_ms(member)
+        if member.id in failed or on_probation or now_ms >= recovers_until_ms(member)
     ]
-    if not found or rollout.rollback or rollout.aborted:
+    if not found or not rollout.phase.goes_forward:
         return None
     member, why = found[0]
     rollback = _roll_back(snapshot, rollout, member, why)
     if rollback is not None or rollout.pause is not None:
         return rollback
-    if rollout.strategy.on_unhealthy is not OnUnhealthy.PAUSE and not rollout.task:
+    if rollout.strategy.on_unhealthy is not OnUnhealthy.PAUSE and rollout.kind.can_be_rolled_back:
         why += f"; it cannot be rolled back, because the cluster now acts at {record.acting}"
-    return _pause(record, rollout, member.id, why, now_ms)
+    return paused_by(record, rollout, member.id, why, now_ms)
 
 
 def _roll_back(snapshot: Snapshot, rollout: Rollout, member: Member, why: str) -> Decision | None:
     """Roll back one member or all; None if the strategy does not ask for it, or it is too late."""
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
     assert record is not None
-    if rollout.task:
+    if not rollout.kind.can_be_rolled_back:
         return None
     members = changed_members(snapshot, rollout) if wanted is OnUnhealthy.ALL else [member]
     if passed_by_raise(record, rollout, members) is not None:
         return None
     if wanted is OnUnhealthy.ALL:
         back = replace(roll_back_all(rollout), cause=why)
-        return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, back, f"{why}; all are rolled back")
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, f"{why}; all are rolled back")
     if wanted is OnUnhealthy.NODE:
         back = _leave_out(snapshot, rollout, member.id, restores=True)
         back = replace(back, rolling_back=(*rollout.rolling_back, member.id))
-        return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, back, f"{why}; it is rolled back")
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, f"{why}; it is rolled back")
     return None
 
 
@@ -298,14 +264,14 @@ def _pause_for_review(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Deci
     if strategy.canary and rollout.pause is None and all_have:
         why = f"{have} members {rollout.mark}: check them, then resume"
         reviewed = replace(rollout, strategy=dataclasses.replace(strategy, canary=0))
-        return _pause(record, reviewed, _CANARY, why, now_ms)
+        return paused_by(record, reviewed, _CANARY, why, now_ms)
     stage = _end_stage(snapshot, rollout, now_ms)
     if stage is not None:
         return stage
     returning = rollout.rolling_back_set & pending_names(snapshot)
     if has_too_many_failures(rollout) and rollout.pause is None and not returning:
-        why = f"{_names(rollout.failed)} failed; failures allowed: {strategy.failures}"
-        return _pause(record, rollout, _FAILURES, why, now_ms)
+        why = f"{for_history(rollout.failed)} failed; failures allowed: {strategy.failures}"
+        return paused_by(record, rollout, _FAILURES, why, now_ms)
     return None
 
 
@@ -319,74 +285,6 @@ def _end_stage(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
     following, have = begin_next_stage(snapshot, rollout), len(upgraded_names(snapshot))
     if stage.wait_ms is None:
         why = f"{have} members {rollout.mark}: check them, then resume"
-        return _pause(record, following, _STAGE, why, now_ms)
+        return paused_by(record, following, _STAGE, why, now_ms)
     why = f"{have} members have run {rollout.version} for {stage.wait_ms / 1000:g} s"
-    return _commit(DecisionKind.STAGE_ENDED, record, following, why)
-
-
-def _names(names: Collection[str]) -> str:
-    return join_names(names, NAMES_IN_HISTORY_MAX)
-
-
-def _pause(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
-    paused = replace(rollout, pause=Hold(by, why, now_ms))
-    return _commit(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
-
-
-def _commit(name: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs: str) -> Decision:
-    return Decision(name, replace(record, rollout=rollout), inputs)
-
-
-def _finish(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
-    """End the rollout, or let its probation begin, once nothing is left to do."""
-    record = snapshot.record
-    assert record is not None
-    if _holds_its_own_probation(snapshot, rollout):
-        released, names = replace(rollout, rolling_back=()), _names(rollout.rolling_back)
-        return _commit(DecisionKind.ROLLOUT_ADJUSTED, record, released, f"{names}: rollback over")
-    if not _is_finished(snapshot, rollout, now_ms):
-        return None
-    return _begin_probation(snapshot, record, rollout) or _end_rollout(snapshot, rollout, now_ms)
-
-
-def _begin_probation(
-    snapshot: Snapshot, record: ClusterRecord, rollout: Rollout
-) -> Decision | None:
-    """Let the acting version rise as far as its probation, if the strategy has one."""
-    ends = rollout.rollback or rollout.aborted or rollout.prepare_only or rollout.on_probation
-    if ends or rollout.task or not rollout.strategy.probation_ms or not has_raise_ahead(snapshot):
-        return None
-    have = len(upgraded_names(snapshot))
-    # A pause after the first nodes would be too late, if operators have upgraded them by hand.
-    strategy = dataclasses.replace(rollout.strategy, canary=0)
-    trying = replace(rollout, strategy=strategy, on_probation=True)
-    return _commit(
-        DecisionKind.PROBATION_DUE, record, trying, f"{have} members have {rollout.version}"
-    )
-
-
-def _end_rollout(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision:
-    record = snapshot.record
-    assert record is not None
-    if rollout.downgrade and record.hold is None and has_raise_ahead(snapshot):  # mutant: R41 end
-        why = f"{rollout.title} has ended before any node had {rollout.version}"
-        record = replace(record, hold=Hold(rollout.by, why, now_ms))
-    end = EndedRollout(
-        rollout.id,
-        rollout.version,
-        rollout.started_at_ms,
-        now_ms,
-        rollout.aborted,
-        rollout.skipped,
-        rollout.rollback,
-        rollout.cause,
-        rollout.turns_done,
-        rollout.turns_duration_ms,
-        rollout.prepare_only,
-        rollout.task,
-        rollout.downgrade,
-    )
-    skipped = f", without {_names(rollout.skipped)}" if rollout.skipped else ""
-    how = f"{rollout.task or rollout.version}{skipped}, {outcome(end)}"
-    ended = replace(record, rollout=None, **{"task_end" if rollout.task else "rollout_end": end})
-    return Decision(DecisionKind.ROLLOUT_ENDED, ended, how)
+    return changed(DecisionKind.STAGE_ENDED, record, following, why)

@@ -14,7 +14,7 @@ from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.member import Member, MembershipState, Slot, is_healthy
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import is_down
+from peerupgrade.core.model.service import is_unconfirmed
 from peerupgrade.core.store.state import Transaction
 
 
@@ -78,13 +78,15 @@ def _may_be_returned(
     if member.membership is MembershipState.STANDBY and outcome is SlotOutcome.UNUSED:
         return True  # it counts as down even without the slot
     is_up = is_healthy(member.health) or bool(request.token)  # a rollout looks at that itself
-    was_down = (slot.was_away and is_up) or member.incarnation != slot.incarnation
+    was_down = is_up and (slot.was_away or member.incarnation != slot.incarnation)
     # mutant: R29a
-    return not is_down(tx.state.record, member) and (was_down or outcome is SlotOutcome.UNUSED)
+    return not is_unconfirmed(tx.state.record, member) and (
+        was_down or outcome is SlotOutcome.UNUSED
+    )
 
 
 def _down_members(tx: Transaction) -> set[str]:
     """Return the members that are down or may be taken down at any moment."""
     record, members = tx.state.record, tx.state.members.values()
     assert record is not None
-    return set(tx.state.slots) | {member.id for member in members if is_down(record, member)}
+    return set(tx.state.slots) | {member.id for member in members if is_unconfirmed(record, member)}

@@ -284,6 +284,8 @@ class Checker:
         lowest = min((one.installed for one in store.state.members.values()), default=None)
         if record.rollout_holds_raise and record.acting and lowest and lowest > record.acting:
             self.coverage.note("S21")
+        if kind == DecisionKind.TURN_ENDED and record.acting and lowest and lowest > record.acting:
+            self.coverage.note("S36")
         if before is not None and record.downgrades > before.downgrades:
             self.coverage.note("S2")
             self.holds.downgraded(record)
@@ -292,6 +294,8 @@ class Checker:
             self._raised(world, store, record.acting)
             job = Job(StepPhase.BEFORE, was, record.acting)
             self.hooks.require_job_done(store, job, store_lost=self.store_lost)
+        if kind == DecisionKind.SETTLED:
+            self._check_switches(world, store, record)
         self._check_decision(world, served, record, kind)
 
     def _check_freeze(
@@ -323,9 +327,10 @@ class Checker:
                 self.coverage.note("S14")
                 if record.withdrawn_revision > record.raised_revision:
                     self.coverage.note("S27")
-            case DecisionKind.RAISED if record.acting is not None:
+            case DecisionKind.RAISED if record.acting is not None and before is not None:
                 require(
-                    invariants.programs_are_healthy(record.acting, store.state.members.values())
+                    invariants.programs_are_healthy(record.acting, store.state.members.values()),
+                    invariants.last_node_is_judged(before, store.state.members),
                 )
             case DecisionKind.VERIFIED if store is world.store:  # not a primary that was replaced
                 self.holds.store_verified(world)
@@ -342,6 +347,23 @@ class Checker:
                 self.rollouts.ended(world, store, before.rollout)
             case _:
                 pass
+
+    def _check_switches(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
+        """Check the programs of the agents that have confirmed this very raise or downgrade."""
+        for machine in world.machines.values():
+            member, known = store.state.members.get(machine.name), machine.disk.record
+            if machine.node is None or not machine.node.config.has_lasting_switches:
+                continue
+            if member is None or member.token != machine.disk.token or machine.switched_to is None:
+                continue
+            knows_it = known is not None and known.raised_revision == record.raised_revision
+            if knows_it and record.acting and member.operating_revision >= record.raised_revision:
+                self.coverage.note("S38")
+                require(
+                    invariants.switch_has_succeeded(
+                        machine.name, record.acting, machine.switched_to
+                    )
+                )
 
     def _raised(self, world: Kernel, store: SimStore, acting: Version) -> None:
         """Check that the raise passed no member and locks none out."""

@@ -98,6 +98,19 @@ INVARIANTS: Mapping[str, str] = {
         "A program goes on during the upgrade of its node, at another version than the cluster"
         " acts at."
     ),
+    "S35 giving up keeps a rejected release away": (
+        "A node returns from an abandoned upgrade with a release installed that has not taken over."
+    ),
+    "S36 no raise before the last node is judged": (
+        "The acting version rises while a serving node has not completed its upgrade."
+    ),
+    "S37 slots count every node that is down": (
+        "A script gets a slot although other nodes are down for any reason, or returns it before"
+        " the program is healthy."
+    ),
+    "S38 a failed switch is still owed": (
+        "The cluster settles although the switch of an agent's program has not succeeded."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

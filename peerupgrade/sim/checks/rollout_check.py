@@ -1,4 +1,4 @@
-"""S15, S18, S19, S20, S25, S30, S32, S33: what a rollout does to the members."""
+"""S15, S18, S19, S20, S25, S30, S32, S33, S35, S37: what a rollout does to the members."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Operate
 from peerupgrade.core.messages.replies import Done
-from peerupgrade.core.messages.requests import Exclude, ReturnSlot, SlotOutcome
+from peerupgrade.core.messages.requests import Exclude, ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.members import parse_id
 from peerupgrade.sim.checks.coverage import Coverage
@@ -32,6 +33,8 @@ class RolloutCheck:
         ready: node -> its last preparation that has succeeded.
         ran_task: node -> the turn in which it has last run a task.
         had: rollout -> node -> its token, and what was installed before the rollout changed that.
+        granted: members for which a script has got a slot, and has not returned it.
+        untried: machine -> the turn and the release that it has installed beside the serving one.
         has_lost_slots: whether the store has ever lost writes that may have included slots.
     """
 
@@ -42,13 +45,18 @@ class RolloutCheck:
     ready: dict[str, str] = field(default_factory=dict)
     ran_task: dict[str, str] = field(default_factory=dict)
     had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
+    granted: set[str] = field(default_factory=set)
+    untried: dict[str, tuple[str, Version]] = field(default_factory=dict)
     has_lost_slots: bool = False
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
         """Check an event."""
+        if isinstance(what, observed.StoreServed) and isinstance(what.reply, Done):
+            self._check_slot_of_script(what)
         match what:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 self.down.discard(machine.name)
+                self._returns(machine, version)
             case observed.EffectEmitted(machine, Operate()) if self._is_taken_down(world, machine):
                 self._take_down(machine)
             case observed.TakenDown(machine) if _is_member(world, machine):
@@ -60,6 +68,7 @@ class RolloutCheck:
                 self.coverage.note("S25")
             case observed.StepRan(machine, order):
                 self._task_ran(machine, order.progress)
+                self._note_untried(machine, order.progress)
                 ran = self.ran.setdefault(machine.place, set())
                 ran.add((order.progress.turn, order.progress.step, order.progress.attempt))
             case observed.Started(machine) if not machine.disk.token:
@@ -75,6 +84,37 @@ class RolloutCheck:
                 self.has_lost_slots = True
             case _:
                 pass
+
+    def _check_slot_of_script(self, served: observed.StoreServed) -> None:
+        state = served.store.state
+        match served.request:
+            case TakeSlot(id=name, token="") if name in state.members and name not in self.granted:
+                self.granted.add(name)
+                members = state.members.values()
+                require(invariants.slot_is_affordable(state.members[name], members, BUDGET))
+            case ReturnSlot(id=name, token="", outcome=outcome):
+                self.granted.discard(name)
+                if outcome is SlotOutcome.UP and state.members[name].health is not None:
+                    self.coverage.note("S37")
+                    require(invariants.returned_when_healthy(state.members[name]))
+            case _:
+                pass
+
+    def _note_untried(self, machine: Machine, progress: TurnProgress) -> None:
+        config = machine.node.membership.config if machine.node is not None else None
+        if config is None or not config.takes_over:
+            return
+        if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
+            self.untried.pop(machine.place, None)
+        if progress.step is TurnStep.INSTALL and progress.version != config.installed:
+            self.untried[machine.place] = (progress.turn, progress.version)
+        if progress.is_undoing:
+            self.coverage.note("S35")
+
+    def _returns(self, machine: Machine, acting: Version) -> None:
+        work, untried = machine.disk.turn_progress, self.untried.pop(machine.place, None)
+        if work is not None and untried is not None and untried[0] == work.turn:
+            require(invariants.rejected_release_is_gone(machine.name, work, untried[1], acting))
 
     def _task_ran(self, machine: Machine, progress: TurnProgress) -> None:
         if progress.task and progress.step is TurnStep.RESTART:
@@ -127,19 +167,19 @@ class RolloutCheck:
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
         """Check a rollout that has just ended."""
         record, members = store.state.record, store.state.members
-        if rollout.task and not rollout.aborted:
+        if rollout.kind.keeps_versions and rollout.phase.goes_forward:
             for name in members.keys() - set(rollout.skipped):
                 self.coverage.note("S32")
                 ran_in = self.ran_task.get(name, "0.0")
                 has_run = parse_id(ran_in) > parse_id(rollout.id)
                 require(invariants.task_has_run(name, rollout, has_run=has_run))
-        if record is None or record.acting is None or rollout.aborted:
+        if record is None or record.acting is None or rollout.phase is RolloutPhase.ABORTED:
             return
-        if rollout.downgrade and rollout.version >= record.acting:
+        if rollout.kind is RolloutKind.DOWNGRADE and rollout.version >= record.acting:
             for name in members.keys() - set(rollout.skipped):
                 self.coverage.note("S33")
                 require(invariants.has_no_newer_version(rollout, members[name]))
-        if not rollout.rollback:
+        if rollout.phase is not RolloutPhase.ROLLING_BACK:
             return
         for machine in world.machines.values():
             token, had = self.had.get(rollout.id, {}).get(machine.name, ("", record.acting))
@@ -163,7 +203,7 @@ class RolloutCheck:
         upgraded |= {turn.id for turn in given if rollout.task or turn.version == rollout.version}
         ready = {name for name, turn in self.ready.items() if parse_id(turn) > parse_id(rollout.id)}
         for turn in given:
-            if rollout.downgrade:
+            if rollout.kind is RolloutKind.DOWNGRADE:
                 require(invariants.older_version_is_safe(record, turn))
             if not world.config.gossip_s:  # with gossip, silent members are not waited for
                 require(invariants.all_have_prepared(rollout, turn, members, ready))

@@ -94,6 +94,7 @@ LATER_FAULTS: Mapping[str, Fault] = {
     "repartition again": operator_faults.repartition,
     "installations spoiled": operator_faults.roll_out_spoiled,
     "installations spoiled again": operator_faults.roll_out_spoiled,
+    "program refused a downgrade": operator_faults.refuse_downgrade,
 }
 
 FAULTS: Mapping[str, Fault] = {**FIRST_FAULTS, **LATER_FAULTS}

@@ -222,6 +222,16 @@ def lower_acting_version(fault: Injection) -> bool:
     return fault.world.store.state.record is not None
 
 
+def refuse_downgrade(fault: Injection) -> bool:
+    """Let a program refuse the switch to an older version, until the operator gives up."""
+    machine = fault.pick_machine(alive=True)
+    if machine is None:
+        return False
+    fault.set_for_a_while(machine, "refuses_older", True, 10.0, 25.0)
+    fault.later(3.0, 12.0, partial(abort_rollout, fault, rollback=False))
+    return lower_acting_version(fault)
+
+
 def _ask_for_downgrade(fault: Injection, asks: int) -> None:
     world, record = fault.world, fault.world.store.state.record
     older = [one for one in world.versions if record and record.acting and one < record.acting]

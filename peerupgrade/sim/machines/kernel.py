@@ -44,6 +44,8 @@ class WorldConfig:
         writes: whether programs have shared data. Only without it can the cluster downgrade.
         prepares: nodes with a prepare step.
         checks: judged after the upgrade of a node. A bad release measures 1, others 0.
+        takes_over: whether agents start a new release beside the one that serves.
+        lasting_switches: whether the switches of agents change something that outlives them.
     """
 
     nodes: int = 5
@@ -63,6 +65,8 @@ class WorldConfig:
     writes: bool = True
     prepares: frozenset[str] = frozenset()
     checks: tuple[Check, ...] = ()
+    takes_over: bool = False
+    lasting_switches: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -103,6 +103,8 @@ class Machine:
         life: number of the process. Events for an earlier one are dropped.
         drift, drift_since_s, clock_was_s: pace of the clock, since when, and what it showed then.
         callback_fails, hook_fails, step_fails: how many more times these fail.
+        refuses_older: the callbacks fail in every switch to an older version.
+        switched_to: the version that the callbacks have left behind; "" while a switch has failed.
         answers_due: answers after which the store must know what is installed, see
             `Kernel.expect_report`.
         older_unreported: older software was installed, and the store does not know it yet.
@@ -136,6 +138,8 @@ class Machine:
     clock_was_s: float = 1000.0
     callback_fails: int = 0
     callback_hangs_s: float = 0.0
+    refuses_older: bool = False
+    switched_to: str | None = None
     hook_fails: int = 0
     step_fails: int = 0
     answers_due: int = 0

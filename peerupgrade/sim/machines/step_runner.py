@@ -3,6 +3,8 @@
 A step fails when a fault makes it fail. A program runs new software after its restart; an agent
 reads the installed version while it runs. A check whether a step was done sometimes has no result.
 An installation can end in any version, or in one that an agent cannot read; a rollback's cannot.
+If a release starts beside the one that serves, it counts only once it has taken over, and an
+unhealthy one never does.
 """
 
 from __future__ import annotations
@@ -63,6 +65,8 @@ class StepRunner:
         elif machine.step_fails > 0:
             machine.step_fails -= 1
             outcome = StepOutcome.FAILED
+        elif self._is_rejected(machine, order.progress):
+            outcome = StepOutcome.FAILED
         else:
             self._do(machine, order)
             spoiled = machine.is_spoiled and order.progress.step in _READS_VERSION
@@ -70,14 +74,22 @@ class StepRunner:
         if machine.node is not None:  # else it restarts
             self.world.feed_result(machine, effect, TurnStepEnded(order, outcome))
 
+    def _is_rejected(self, machine: Machine, work: TurnProgress) -> bool:
+        """True if a release that starts beside another one does not become healthy."""
+        if work.step is not TurnStep.RESTART or not _takes_over(machine) or work.is_undoing:
+            return False
+        return bool(self.world.why_unhealthy(machine))
+
     def _do(self, machine: Machine, order: TurnStepOrder) -> None:
         world, work = self.world, order.progress
         self.ran.add(_key(machine, order))
         world.observe(world, StepRan(machine, order))
         if work.step is TurnStep.INSTALL:
             self._install(machine, work)
-            if not machine.has_program and not machine.is_spoiled:
+            if not machine.has_program and not machine.is_spoiled and not _takes_over(machine):
                 world.reload(machine)
+        elif work.step is TurnStep.RESTART and _takes_over(machine) and not machine.is_spoiled:
+            world.reload(machine)
         elif work.step is TurnStep.RESTART and machine.has_program:
             world.kill(machine)
             world.agenda.after(_RESTART_S, partial(world.revive, machine))
@@ -86,7 +98,7 @@ class StepRunner:
         newest = len(self.world.versions) - 1
         version = self.world.versions.index(work.version)
         ends, machine.spoiled = machine.install_ends, None
-        if work.is_restoring:
+        if work.is_restoring or work.is_undoing:
             machine.version = version
             return
         machine.install_ends = None
@@ -105,6 +117,10 @@ class StepRunner:
         if order.progress.step is not TurnStep.INSTALL and self.rng.random() < _UNKNOWN:
             return StepOutcome.UNKNOWN
         return StepOutcome.DONE if _key(machine, order) in self.ran else StepOutcome.NOT_DONE
+
+
+def _takes_over(machine: Machine) -> bool:
+    return machine.node is not None and machine.node.config.takes_over and machine.installs
 
 
 def _key(machine: Machine, order: TurnStepOrder) -> tuple[str, str, TurnStep, int]:

@@ -66,6 +66,7 @@ local moves = new.acting_key ~= record.acting_key
 if moves and not is_downgrade and record.acting ~= '' and record.hold ~= '' then
   return refused('held') -- R22
 end
+-- The same rule as `holds_raise` in core/model/rollout.py, together with `awaits_probation`.
 local function is_held_by_rollout()
   local rollout = record.rollout ~= '' and cjson.decode(record.rollout)
   if not rollout then
@@ -73,10 +74,15 @@ local function is_held_by_rollout()
   end
   local probation = (record.probation or '') ~= '' and cjson.decode(record.probation) or {}
   local has_probation = (rollout.strategy.probation_ms or 0) > 0
-  return rollout.rollback or rollout.downgrade or #rollout.rolling_back > 0
-    or rollout.strategy.canary > 0
-    or (rollout.pause or cjson.null) ~= cjson.null or (has_probation and not probation.is_over)
-    or (rollout.strategy.bake_ms > 0 and not rollout.on_probation)
+  if has_probation and not probation.is_over then
+    return true
+  end
+  if (rollout.task or '') ~= '' then
+    return false -- every node keeps its version
+  end
+  return rollout.rollback or rollout.aborted or rollout.downgrade or #rollout.rolling_back > 0
+    or rollout.strategy.canary > 0 or (rollout.pause or cjson.null) ~= cjson.null
+    or ((rollout.strategy.bake_ms > 0 or has_probation) and not rollout.on_probation)
 end
 if moves and not is_downgrade and is_held_by_rollout() then
   return refused('held_by_rollout')

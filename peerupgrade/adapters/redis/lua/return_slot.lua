@@ -1,8 +1,8 @@
 -- return_slot: returns slots (R29): all that are named, or none.
 --
--- Refuses an older mastership, if a master asks (R1), and a member that is down or has not been
--- down since the slot was taken, because earlier reports prove nothing. That it was not taken
--- down, or has left for good, is up to the caller.
+-- Refuses an older mastership, if a master asks (R1), and a member that is down, is unhealthy, or
+-- has not been down since the slot was taken, because earlier reports prove nothing. That it was
+-- not taken down, or has left for good, is up to the caller.
 if not record or record.identity ~= identity then
   return reply('unverified') -- R16
 end
@@ -19,7 +19,7 @@ for _, id in ipairs(ids) do
   local may = request.outcome == 'gone'
   if known then
     local is_up = is_healthy(known) or request.token ~= '' -- a rollout looks at that itself
-    local was_down = (slot.was_away == '1' and is_up) or known.incarnation ~= slot.incarnation
+    local was_down = is_up and (slot.was_away == '1' or known.incarnation ~= slot.incarnation)
     may = not is_down(known) and (was_down or request.outcome == 'unused')
     if known.membership == 'standby' and request.outcome == 'unused' then
       may = true -- it counts as down even without the slot

@@ -1,0 +1,92 @@
+"""Whether a member serves its clients, and if not, why.
+
+Slots, budgets, raises and the headline all ask `service_of`, so they cannot disagree about a
+member. It sees only what the store knows. A node that was killed still looks as it did, so callers
+also count the members that gossip cannot reach.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from peerupgrade.core.model.member import HealthState, Member, MembershipState
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout import TurnState
+
+
+class Service(Enum):
+    """The first reason why a member cannot be relied on. The value completes "n1 ..."."""
+
+    AWAY = "is down"
+    STANDBY = "is on standby"
+    STARTING = "is starting"  # it was admitted, and does not operate yet
+    SWITCHING = "has not confirmed the acting version"  # it serves, and its switch is under way
+    UNHEALTHY = "is unhealthy"
+    UNPROVEN = "is not known to be healthy yet"
+    DRAINED = "is drained"
+    SERVING = "serves"
+
+    @property
+    def is_confirmed(self) -> bool:
+        """True if the node operates at the acting version, whatever its program does."""
+        match self:
+            case Service.AWAY | Service.STANDBY | Service.STARTING | Service.SWITCHING:
+                return False
+            case Service.UNHEALTHY | Service.UNPROVEN | Service.DRAINED | Service.SERVING:
+                return True
+
+
+def service_of(record: ClusterRecord, member: Member) -> Service:
+    """Return whether a member serves. Every other answer counts towards the budget."""
+    if member.membership is not MembershipState.SERVING:
+        return Service.AWAY if member.membership is MembershipState.AWAY else Service.STANDBY
+    if member.operating_revision < record.raised_revision:
+        has_run = member.operating is not None or bool(member.failure)
+        return Service.SWITCHING if has_run else Service.STARTING
+    return program_service(member)
+
+
+def program_service(member: Member) -> Service:
+    """Return the part of `service_of` that concerns the program, and not the node beside it."""
+    match member.health.state if member.health is not None else HealthState.HEALTHY:
+        case HealthState.UNHEALTHY:
+            return Service.UNHEALTHY
+        case HealthState.UNKNOWN:
+            return Service.UNPROVEN
+        case HealthState.HEALTHY:
+            return Service.DRAINED if is_drained(member) else Service.SERVING
+
+
+def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
+    """True unless the member has confirmed that it operates at the acting version.
+
+    The store counts these members itself when it grants a slot; see `is_down` in `_prelude.lua`.
+    """
+    return not service_of(record, member).is_confirmed
+
+
+def is_impaired(record: ClusterRecord, member: Member) -> bool:
+    """True if the node operates, but its program cannot be relied on to serve."""
+    service = service_of(record, member)
+    return service.is_confirmed and service is not Service.SERVING
+
+
+def is_unhealthy(member: Member) -> bool:
+    """True if the program is known to be unhealthy."""
+    return program_service(member) is Service.UNHEALTHY
+
+
+def may_be_unhealthy(member: Member) -> bool:
+    """True if the program is monitored, and is not known to be healthy."""
+    return program_service(member) in (Service.UNHEALTHY, Service.UNPROVEN)
+
+
+def holds_acting_version(member: Member) -> bool:
+    """True if the member's program must be healthy for a raise, and is not known to be (R33)."""
+    return member.health is not None and member.health.required and may_be_unhealthy(member)
+
+
+def is_drained(member: Member) -> bool:
+    """True if the member was drained for an upgrade and has not been undrained since."""
+    # mutant: turn undraining
+    return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED

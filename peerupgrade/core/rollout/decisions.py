@@ -1,0 +1,29 @@
+"""Builds the master's decisions that change only the rollout."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.raising.acting import Decision, DecisionKind
+
+
+def changed(kind: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs: str) -> Decision:
+    """Return the decision to replace the rollout; `inputs` is the reason for the history."""
+    return Decision(kind, replace(record, rollout=rollout), inputs)
+
+
+def paused_by(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
+    """Return the decision to pause; `by` is the node or the part of the strategy that caused it."""
+    paused = replace(rollout, pause=Hold(by, why, now_ms))
+    return changed(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
+
+
+def for_history(names: Collection[str]) -> str:
+    """Join as many names as an entry of the history has room for."""
+    return join_names(names, NAMES_IN_HISTORY_MAX)

@@ -1,0 +1,64 @@
+"""Slots for operators and their scripts, which share the budget with rollouts (R29).
+
+The store counts slots and unconfirmed members atomically. It does not know whom gossip misses, and
+health changes without it anyway. So these members are counted here, as the master does for a
+rollout, and the store gets the budget that they leave.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from peerupgrade.core.messages.requests import TakeSlot
+from peerupgrade.core.model.names import join_names, sort_naturally
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.service import Service, service_of
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.rollout.budget import members_down_in_store
+from peerupgrade.errors import RefusedError
+
+_CERTAINLY_DOWN = (Service.AWAY, Service.STANDBY, Service.UNHEALTHY, Service.DRAINED)
+
+
+def with_budget_left(
+    snapshot: Snapshot, request: TakeSlot, unreachable: Collection[str] = ()
+) -> TakeSlot:
+    """Return the request with a budget that allows for every member that is down for any reason.
+
+    Raises:
+        RefusedError: these members have used up the budget.
+    """
+    record, member = snapshot.record, snapshot.members.get(request.id)
+    if record is None or member is None or request.id in snapshot.slots:
+        return request  # the store has the answer
+    if service_of(record, member) in _CERTAINLY_DOWN or request.id in unreachable:
+        return request  # nothing gets worse, and this is how it is repaired
+    reasons = _reasons_for_being_down(snapshot, unreachable)
+    reasons.pop(request.id, None)
+    only_known_here = reasons.keys() - members_down_in_store(snapshot)
+    if not only_known_here:
+        return request
+    if len(reasons) >= request.budget:  # mutant: R29 any reason
+        down = join_names([f"{name} {reasons[name]}" for name in sort_naturally(reasons)])
+        raise RefusedError(
+            f"{request.id!r} must not be taken down: at most {request.budget} may be down at once,"
+            f" and {down}",
+            rule=Rule.BUDGET_SPENT,
+            hint="wait until they serve again, repair them first, or raise the --budget",
+        )
+    return replace(request, budget=request.budget - len(only_known_here))
+
+
+def _reasons_for_being_down(snapshot: Snapshot, unreachable: Collection[str]) -> dict[str, str]:
+    """Return why each member counts towards a budget, in words that follow its name."""
+    assert snapshot.record is not None
+    reasons = {}
+    for name, member in snapshot.members.items():
+        service = service_of(snapshot.record, member)
+        if service is not Service.SERVING:
+            reasons[name] = service.value
+        elif name in unreachable or member.has_lease_ended(snapshot.now_ms):
+            reasons[name] = "is unreachable"
+    return reasons | {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}
