@@ -6,7 +6,7 @@ from fake_node import AT_2, MEMBERS
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
-from peerupgrade.core.model.record import Downgrade
+from peerupgrade.core.model.record import CompletedUpgrade, Downgrade
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.downgrade import StartDowngrade
@@ -35,6 +35,15 @@ def test_it_shows_its_plan_and_starts(run, node):
     assert "n2, n1 get 1.0, in this order" in out
     assert "1.0 can read all 80 records" in out
     assert "the rollback to 1.0 started" in err
+
+
+def test_without_a_version_it_offers_the_previous_one(run, node):
+    node.knows(record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=None))
+    assert "name one: peerupgrade rollback VERSION" in run("rollback", "--yes")[2]
+    last = CompletedUpgrade("1.0", "2.0", 1, 2)
+    node.knows(record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=last))
+    assert run("rollback", "--yes", "--soak", "2s", "--reason", "slow", "--by", "ann")[0] == 0
+    assert node.asked == [BACK]
 
 
 def test_nothing_happens_without_a_confirmation(run, node):

@@ -19,6 +19,7 @@ from peerupgrade.core.model.rollout import (
     TurnStep,
 )
 from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, OnUnhealthy, Strategy
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
@@ -29,7 +30,7 @@ from peerupgrade.core.rollout.commands import (
     SkipNode,
     StartRollout,
 )
-from peerupgrade.errors import ExitCode, UnavailableError
+from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
 from tests.api.fake_node import MEMBERS, NOW_MS, RECORD
 from tests.support.values import replace
 
@@ -282,7 +283,8 @@ def test_without_a_rollout_the_last_one_is_shown(node, run):
     ("end", "code"),
     [
         (EndedRollout("4.12", V("2.0"), 1, 2), ExitCode.OK),
-        (EndedRollout("4.12", V("2.0"), 1, 2, rollback=True), ExitCode.OK),
+        (EndedRollout("4.12", V("2.0"), 1, 2, rollback=True), ExitCode.NOT_SETTLED),
+        (EndedRollout("4.12", V("2.0"), 1, 2, all_left_out=True), ExitCode.NOT_SETTLED),
         (
             EndedRollout("4.12", V("2.0"), 1, 2, rollback=True, cause="n1: 503"),
             ExitCode.NOT_SETTLED,
@@ -293,6 +295,58 @@ def test_without_a_rollout_the_last_one_is_shown(node, run):
 def test_wait_exits_with_the_outcome(node, run, end, code):
     knows(node, None, rollout_end=end)
     assert run("upgrade", "status", "--wait")[0] == code
+
+
+@pytest.mark.parametrize(("task_ended_ms", "code"), [(3, ExitCode.OK), (1, ExitCode.NOT_SETTLED)])
+def test_wait_judges_what_has_ended_last(node, run, task_ended_ms, code):
+    task = EndedRollout("4.20", V("1.0"), 0, task_ended_ms, task="restart")
+    aborted = EndedRollout("4.12", V("2.0"), 1, 2, aborted=True)
+    knows(node, None, rollout_end=aborted, task_end=task)
+    assert run("upgrade", "status", "--wait")[0] == code
+
+
+def test_wait_has_a_time_limit(node, run):
+    knows(node, turn_progress=replace(FAILED, state=TurnState.RUNNING))
+    code, _, err = run("upgrade", "status", "--timeout", "0.2s")
+    assert code == ExitCode.NOT_SETTLED
+    assert "the rollout goes on" in err
+
+
+def refuse_commands(node, rule):
+    async def refuse(_command):
+        raise RefusedError("no", rule=rule)
+
+    node.run_command = refuse
+
+
+@pytest.mark.parametrize(
+    ("running", "code"),
+    [
+        ({}, ExitCode.NOT_SETTLED),
+        ({"version": V("3.0")}, ExitCode.REFUSED),
+        ({"rollback": True}, ExitCode.REFUSED),
+        ({"prepare_only": True}, ExitCode.REFUSED),
+        ({"skipped": ("n2",), "turns": ()}, ExitCode.REFUSED),
+    ],
+)
+def test_a_repeated_deploy_waits_only_for_the_same_rollout(node, run, running, code):
+    knows(node, replace(ROLLOUT, pause=Hold("bob", "looking", NOW_MS), **running))
+    refuse_commands(node, Rule.ROLLOUT_UNDER_WAY)
+    assert run("upgrade", "start", "2.0", "--wait")[0] == code
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        (("2.0", "--wait"), ExitCode.OK),
+        (("1.5", "--wait"), ExitCode.REFUSED),
+        (("2.0",), ExitCode.REFUSED),
+    ],
+)
+def test_a_deploy_that_is_done_succeeds_again(node, run, words, code):
+    knows(node, None, rollout_end=EndedRollout("4.12", V("2.0"), 1, 2))
+    refuse_commands(node, Rule.NOTHING_TO_DO)
+    assert run("upgrade", "start", *words)[0] == code
 
 
 def test_wait_reports_a_decision_for_the_operator(node, run):

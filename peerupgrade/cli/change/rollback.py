@@ -9,6 +9,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.api.client import Client
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.change import downgrade
@@ -36,7 +37,12 @@ _EVERY_NODE = RollbackScope()
 
 @command("rollback", responds="upgrade")
 async def rollback(
-    version: Annotated[str, Parameter(help="Older version to install on every node.")],
+    version: Annotated[
+        str,
+        Parameter(
+            help="Older version to install on every node.", show_default="the previous version"
+        ),
+    ] = "",
     /,
     *,
     chosen: ChosenStrategy = AS_IT_IS,
@@ -46,23 +52,27 @@ async def rollback(
     """Return to an older version, even after the upgrade is complete.
 
     It first shows what it would do, or everything that forbids it, each with a remedy.
-    Then all nodes behave as the older version at once, and get it installed one after
-    the other, with the same care and the same options as in an upgrade. `peerupgrade
+    Nothing changes before every node has prepared the older version. Then all nodes
+    behave as that version at once, and get it installed one after the other, with the
+    same care and the same options as in an upgrade, also during a freeze. `peerupgrade
     upgrade pause`, `skip`, `retry`, `abort` and `status` control it.
 
     The exit code is 5 if something forbids it. With --wait it is that of `upgrade start
     --wait`.
 
     Examples:
-        peerupgrade rollback 1.0
+        peerupgrade rollback
         peerupgrade rollback 1.0 --yes --soak 1m --reason "2.0 is slow" --wait
     """
     client = connect(control)
     skip, strategy = await scope.left_out(client), chosen.given() or None
+    version = version or await _previous_version(client)
+    plan = await client.plan_downgrade(version=version, install=True, skip=skip, strategy=strategy)
+    if plan.obstacles:
+        code = await control.attach(client, plan.obstacles[0].rule, version, skip)
+        if code is not None:
+            return code
     if not control.as_json:
-        plan = await client.plan_downgrade(
-            version=version, install=True, skip=skip, strategy=strategy
-        )
         _print(plan)
         if not plan.ok:
             return ExitCode.NOT_SETTLED
@@ -77,12 +87,30 @@ async def rollback(
         skip=skip,
         strategy=strategy,
     )
-    is_decided = requested.downgrade is None  # the acting version was low enough already
+    is_decided = requested.downgrade is None  # the rollout has begun, and does the rest
     if not (is_decided or await downgrade.is_lowered(client, requested.downgrades, settled=False)):
         await downgrade.print_refusal(client)
         return ExitCode.NOT_SETTLED
     upgrade = await client.upgrade()
     return await control.finish(client, upgrade, f"the rollback to {version} started")
+
+
+async def _previous_version(client: Client) -> str:
+    """Return the version before the last upgrade, whether that is complete or not.
+
+    Raises:
+        ConfigError: the cluster does not know it, or has returned to it already.
+    """
+    cluster = await client.cluster()
+    last = cluster.last_upgrade
+    if cluster.upgrade is not None:
+        return cluster.upgrade.before
+    if last is not None and last.version == cluster.acting:
+        return last.before
+    raise ConfigError(
+        f"the cluster knows no version before {cluster.acting}",
+        hint="name one: peerupgrade rollback VERSION",
+    )
 
 
 def _is_confirmed(target: Target) -> bool:
@@ -103,6 +131,7 @@ def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     version = plain(plan.version)
     yield "rollback", f"to {version}: {downgrade.verdict_text(plan)}"
     if plan.ok and plan.lowers:
+        yield "first", f"nodes that have a prepare step get {version} ready, and keep serving"
         yield "at once", f"all nodes behave as {version}, no longer as {plain(plan.acting)}"
     if plan.order:
         yield "then", f"{', '.join(map(plain, plan.order))} get {version}, in this order"

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from datetime import timedelta
 from functools import partial
 from typing import Annotated
 
@@ -13,9 +15,11 @@ from cyclopts import Parameter
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
-from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, RolloutMember, Upgrade
+from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
+from peerupgrade.cli.change.rollout_goal import Goal, goal_of, is_doing_it, judge
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
+from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.strategy import (
     AS_IT_IS,
     UNCHANGED,
@@ -41,6 +45,11 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
 
 _Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
+_Timeout = Annotated[
+    timedelta | None,
+    DURATION,
+    Parameter(help="Wait, but at most this long, for example 30m.", show_default=False),
+]
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
 
 
@@ -129,15 +138,48 @@ class Control(Target):
 
     reason: NotedReason = ""
     wait: _Wait = False
+    timeout: _Timeout = None
     by: By = None
 
-    async def finish(self, client: Client, upgrade: Upgrade, message: str) -> int:
+    @property
+    def waits(self) -> bool:
+        """True if the command waits for the end of the rollout."""
+        return self.wait or self.timeout is not None
+
+    async def finish(
+        self, client: Client, upgrade: Upgrade, message: str, goal: Goal | None = None
+    ) -> int:
         """Report the result of the command, or wait for the end of the rollout."""
-        if self.wait:
+        if self.waits:
             print_message(message)
-            return await _wait_for_end(self, client, upgrade)
+            return await _wait_for(goal or goal_of(upgrade), self, client, upgrade, self.timeout)
         self.print_outcome(client, message)
         return ExitCode.OK
+
+    async def attach(
+        self,
+        client: Client,
+        rule: str,
+        version: str,
+        left_out: Collection[str],
+        *,
+        prepare_only: bool = False,
+    ) -> int | None:
+        """Wait for the rollout that is running or done, if a pipeline has repeated its command.
+
+        Returns:
+            The exit code, or None if the refusal by `rule` stands.
+        """
+        if not self.waits:
+            return None
+        repeated = await _goal_of_repeated(
+            client, rule, version, left_out, prepare_only=prepare_only
+        )
+        if repeated is None:
+            return None
+        goal, upgrade = repeated
+        message = f"the rollout to {version} is {'running' if upgrade.rollout else 'done'} already"
+        return await self.finish(client, upgrade, message, goal)
 
     async def finish_each(
         self,
@@ -175,9 +217,10 @@ async def start(
     the rollout pauses. The master is upgraded after all other nodes, and hands over
     first; only nodes with the label upgrade=last come later.
 
-    With --wait the exit code is 0 once the rollout is done, or was rolled back by an
-    operator. It is 5 if the rollout was aborted or rolled back by itself, or as soon
-    as it pauses.
+    With --wait the exit code is 0 once the nodes have the version, and have switched
+    to it unless a hold, a freeze or a skipped node prevents that. It is 5 if the
+    rollout pauses, is aborted or rolled back, leaves out every node, or outlasts
+    --timeout. If the same rollout is running or done, the command waits for that one.
 
     Examples:
         peerupgrade upgrade plan 2.0
@@ -186,15 +229,24 @@ async def start(
         peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
     """
     client = connect(control)
-    upgrade = await client.start_upgrade(
-        version=version,
-        by=author(control.by),
-        reason=control.reason,
-        lowest_supported=scope.lowest_supported,
-        skip=await scope.left_out(client),
-        strategy=chosen.given() or None,  # older nodes only know options that are used
-        prepare_only=scope.prepare_only,
-    )
+    skip = await scope.left_out(client)
+    try:
+        upgrade = await client.start_upgrade(
+            version=version,
+            by=author(control.by),
+            reason=control.reason,
+            lowest_supported=scope.lowest_supported,
+            skip=skip,
+            strategy=chosen.given() or None,  # older nodes only know options that are used
+            prepare_only=scope.prepare_only,
+        )
+    except RefusedError as refusal:
+        code = await control.attach(
+            client, refusal.rule, version, skip, prepare_only=scope.prepare_only
+        )
+        if code is None:
+            raise
+        return code
     for warning in upgrade.warnings:
         print_message(f"warning: {warning}")
     return await control.finish(client, upgrade, f"the rollout to {version} started")
@@ -258,18 +310,20 @@ async def change(
 
 
 @command("upgrade status", responds="upgrade")
-async def status(*, wait: _Wait = False, target: Target = DEFAULT) -> int:
+async def status(*, wait: _Wait = False, timeout: _Timeout = None, target: Target = DEFAULT) -> int:
     """Show the progress of the rollout and the current step of each node.
 
-    With --wait the exit code is that of `upgrade start --wait`.
+    With --wait the exit code is that of `upgrade start --wait`, for the rollout or
+    task that is running or has ended last. After a rollback it is 5.
 
     Examples:
         peerupgrade upgrade status
     """
     client = connect(target)
     upgrade = await client.upgrade()
-    if wait:
-        return await _wait_for_end(target, client, upgrade)
+    if wait or timeout is not None:
+        goal = Goal(goal_of(upgrade).rollout_id)
+        return await _wait_for(goal, target, client, upgrade, timeout)
     await _show(target, client, upgrade)
     return ExitCode.OK
 
@@ -380,7 +434,7 @@ async def abort(
     Every node keeps its installed version. With --rollback, each upgraded node is
     drained again and gets its previous version back, the last one first. A rollback
     can also follow an abort or the end of the rollout, until the acting version has
-    risen.
+    risen. If every node has got the new version, an abort holds the acting version.
 
     Examples:
         peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
@@ -391,48 +445,60 @@ async def abort(
         by=author(control.by), reason=control.reason, rollback=rollback, now=now
     )
     message = "the rollback started" if rollback else "the rollout is aborted"
-    return await control.finish(client, upgrade, message)
+    goal = Goal(goal_of(upgrade).rollout_id, rolls_back=rollback)
+    return await control.finish(client, upgrade, message, goal)
 
 
 # --- waiting --------------------------------------------------------------------------------------
 
 
-async def _wait_for_end(target: Target, client: Client, upgrade: Upgrade) -> int:
-    """Report progress until the rollout has ended, or an operator must decide."""
+async def _wait_for(
+    goal: Goal, target: Target, client: Client, upgrade: Upgrade, timeout: timedelta | None
+) -> int:
+    """Report progress until the goal is met or missed, and return the exit code."""
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
-    is_task = upgrade.rollout is not None and bool(upgrade.rollout.task)
-    while upgrade.live is False or (upgrade.rollout is not None and upgrade.rollout.pause is None):
-        rollout = upgrade.rollout
-        if (
-            rollout is not None
-            and (progress := rollout_progress.short_progress(rollout)) != reported
-        ):
-            reported = progress
-            print_message(f"{rollout.task or rollout.version}: {progress}")
-        for text in delays.lasting(upgrade):
-            print_message(text)
-        await next_poll()
-        try:
-            latest = connect(target)
-            upgrade = await latest.upgrade()
-        except (NotFoundError, UnavailableError) as error:  # it may be the one that is upgraded
-            outage.report(error)
-            continue
-        outage.end()
-        client = latest
+    try:
+        async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
+            while (verdict := judge(goal, upgrade)) is None:
+                if (progress := rollout_progress.waiting_text(upgrade)) not in ("", reported):
+                    reported = progress
+                    print_message(progress)
+                for text in delays.lasting(upgrade):
+                    print_message(text)
+                await next_poll()
+                try:
+                    latest = connect(target)
+                    upgrade = await latest.upgrade()
+                except (NotFoundError, UnavailableError) as error:  # it may have its turn
+                    outage.report(error)
+                    continue
+                outage.end()
+                client = latest
+    except TimeoutError:
+        target.printed_json(client)
+        print_message("the time of --timeout is over, and the rollout goes on")
+        print_message("to wait again: peerupgrade upgrade status --wait")
+        return ExitCode.NOT_SETTLED
     await _show(target, client, upgrade)
-    ended = upgrade.last_task if is_task else upgrade.last_rollout
-    done = upgrade.rollout is None and _succeeded(ended)
-    return ExitCode.OK if done else ExitCode.NOT_SETTLED
+    if verdict.failure and not target.as_json:
+        print_message(verdict.failure)
+    return ExitCode.NOT_SETTLED if verdict.failure else ExitCode.OK
 
 
-def _succeeded(ended: EndedRollout | None) -> bool:
-    """Check whether a rollout is done, or was rolled back by an operator."""
-    if ended is None:
-        return False
-    return ended.outcome in ("done", "prepared") or (
-        ended.outcome == "rolled back" and not ended.cause
-    )
+async def _goal_of_repeated(
+    client: Client, rule: str, version: str, left_out: Collection[str], *, prepare_only: bool
+) -> tuple[Goal, Upgrade] | None:
+    """Return the rollout that a refused command repeats; None if it asks for something else."""
+    if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
+        return None
+    upgrade = await client.upgrade()
+    running, last = upgrade.rollout, upgrade.last_rollout
+    if running is not None:
+        is_same = running.prepare_only == prepare_only and is_doing_it(running, version, left_out)
+        return (Goal(running.id), upgrade) if is_same else None
+    # The node has said that nothing is left to do, but that also holds for a newer release.
+    is_done = last is not None and (last.version, last.outcome) == (version, "done")
+    return (Goal(last.id), upgrade) if last is not None and is_done else None
 
 
 # --- output ---------------------------------------------------------------------------------------

@@ -1,0 +1,94 @@
+"""What `--wait` waits for, and whether it has happened.
+
+Theory of operation: pipelines take exit code 0 as permission for their next stage. So a command
+remembers which rollout it has started or joined, and in which direction it should go. Whatever
+others do to that rollout meanwhile, only its end as asked for counts, and only once every node has
+confirmed the acting version that follows from it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
+from peerupgrade.core.reasons import member_reasons
+
+# A switch may be slow without being wrong; its command has a time limit of its own.
+_ONLY_SLOW = (member_reasons.not_confirmed.code, member_reasons.still_running.code)
+_RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
+
+
+@dataclass(frozen=True, slots=True)
+class Goal:
+    """The end of one rollout.
+
+    Attributes:
+        rollout_id: "" if the cluster has never had a rollout.
+        rolls_back: whether the nodes are to get their previous version back.
+    """
+
+    rollout_id: str
+    rolls_back: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The end of a wait. `failure` says why the goal was missed, and is "" if it was met."""
+
+    failure: str = ""
+
+
+def goal_of(upgrade: Upgrade) -> Goal:
+    """Return the goal of a command whose response this is: to go on in the same direction."""
+    if upgrade.rollout is not None:
+        return Goal(upgrade.rollout.id, upgrade.rollout.rollback)
+    last = max(_ended(upgrade), key=lambda ended: ended.ended_at_ms or 0, default=None)
+    return Goal(last.id if last is not None else "")
+
+
+def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
+    """Return how the wait for a goal ends; None while it goes on."""
+    if upgrade.live is False:
+        return None
+    rollout = upgrade.rollout
+    if rollout is not None and rollout.id == goal.rollout_id:
+        return None if rollout.pause is None else Verdict("the rollout is paused")
+    ended = next((one for one in _ended(upgrade) if one.id == goal.rollout_id), None)
+    if ended is None:
+        if goal.rollout_id:
+            return Verdict("another rollout has followed, so the end of this one is not known")
+        return Verdict("there has been no rollout")
+    failure = _why_missed(goal, ended)
+    if failure or ended.task or not upgrade.switch_pending:
+        return Verdict(failure)
+    return _why_unconfirmed(upgrade)
+
+
+def _ended(upgrade: Upgrade) -> list[EndedRollout]:
+    return [one for one in (upgrade.last_rollout, upgrade.last_task) if one is not None]
+
+
+def _why_missed(goal: Goal, ended: EndedRollout) -> str:
+    is_wanted_rollback = goal.rolls_back and not ended.cause
+    if ended.outcome not in (("rolled back",) if is_wanted_rollback else ("done", "prepared")):
+        return f"the rollout was {ended.outcome}"
+    return "every node was left out" if ended.all_left_out else ""
+
+
+def _why_unconfirmed(upgrade: Upgrade) -> Verdict | None:
+    """End the wait for the switch after a rollout if something has gone wrong and stays so."""
+    before_ms = (upgrade.now_ms or 0) - _RECOVERS_WITHIN_MS
+    for blocker in upgrade.blockers:
+        has_lasted = blocker.since_ms is not None and 0 < blocker.since_ms <= before_ms
+        if blocker.urgent and has_lasted and blocker.code not in _ONLY_SLOW:
+            return Verdict("the nodes have the release, but have not all switched to it")
+    return None
+
+
+def is_doing_it(rollout: Rollout, version: str, left_out: Collection[str]) -> bool:
+    """True if a rollout brings this version to every node that the caller does not leave out."""
+    if rollout.version != version or rollout.task or rollout.rollback or rollout.aborted:
+        return False
+    skipped = {member.name for member in rollout.members if member.state == "skipped"}
+    return skipped <= {*left_out, *rollout.failed}
