@@ -7,7 +7,7 @@ environment and from options: see `peerupgrade.agent.configuration`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from ipaddress import ip_address
@@ -24,6 +24,8 @@ _log = logging.getLogger("peerupgrade")
 
 _NAME_BYTES_MAX = 128  # names are also used for directories
 _LOCK_SERVERS = (1, 3, 5)
+_LOOPBACK = "127.0.0.1:0"
+_EPHEMERAL_LEASE_S, _EPHEMERAL_BAKE_S = 30.0, 900.0
 
 NODE = "Node"
 VERSION = "Version"
@@ -34,8 +36,10 @@ GOSSIP = "Gossip"
 
 if TYPE_CHECKING:
     _Directory: TypeAlias = str | Path
+    _Names: TypeAlias = Sequence[str]
 else:
     _Directory = str  # as which it is kept
+    _Names = tuple[str, ...]
 
 _VersionScheme: TypeAlias = Literal["pep440", "semver", "calver", "debian", "list"]
 # Gossip packets carry zone and labels, and nodes refuse packets with longer ones.
@@ -43,11 +47,48 @@ _Shown: TypeAlias = Annotated[str, Meta(max_length=128)]
 _Labels: TypeAlias = Annotated[Mapping[_Shown, _Shown], Meta(max_length=32, title="labels")]
 
 
+class _NoChanges(tuple[str, ...]):
+    """The default of `changes`. It differs from an empty list, with which a project begins."""
+
+    __slots__ = ()
+
+
+class _NoSeconds(float):
+    """The default of `bake_s`. It differs from a given 0, which an ephemeral node keeps."""
+
+
+_NO_CHANGES, _NO_SECONDS = _NoChanges(), _NoSeconds()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """Settings of a node; see the type of each field for its description and bounds."""
 
-    name: Annotated[str, about(NODE, "Name of the node, unique in its cluster.")]
+    name: Annotated[
+        str,
+        about(
+            NODE,
+            "Name of the node, unique in its cluster. An ephemeral node needs none: it adds random"
+            " characters to this name, or to that of its host.",
+        ),
+    ] = ""
+    ephemeral: Annotated[
+        bool,
+        about(
+            NODE,
+            "The node runs in a container that comes and goes. It has a generated name, writes no"
+            " file, and serves through outages of the store. Other defaults apply: lease_s 30,"
+            " bake_s 900, and neither listen nor gossip.",
+        ),
+    ] = False
+    observer: Annotated[
+        bool,
+        about(
+            NODE,
+            "The node never causes a raise, because its process is no server but, for example, a"
+            " release command. It is ephemeral, and asks for no bake time.",
+        ),
+    ] = False
     cluster: Annotated[
         str, about(NODE, "Name of the cluster. Several clusters can share one store.")
     ] = "default"
@@ -71,7 +112,19 @@ class Settings:
         ),
     ] = ""
 
-    installed: Annotated[str, about(VERSION, "Installed version of the software.")]
+    installed: Annotated[str, about(VERSION, "Installed version of the software.")] = ""
+    changes: Annotated[
+        _Names,
+        about(
+            VERSION,
+            "Names of the changes that need a gate, oldest first, to use in place of versions. In a"
+            " program, the last one is the installed version. Only append to them.",
+        ),
+    ] = _NO_CHANGES
+    build: Annotated[
+        _Shown,
+        about(VERSION, "Text that `members` shows, such as a commit. It never decides anything."),
+    ] = ""
     lowest_supported: Annotated[
         str,
         about(
@@ -161,6 +214,14 @@ class Settings:
             " itself. 0: no limit.",
         ),
     ] = 0.0
+    bake_s: Annotated[
+        Seconds,
+        about(
+            MEMBERSHIP,
+            "Seconds for which all members must have a newer release, and be healthy, before the"
+            " acting version rises. The longest time of any member applies.",
+        ),
+    ] = _NO_SECONDS
     guard_max_s: Annotated[
         Seconds,
         about(
@@ -184,7 +245,7 @@ class Settings:
     listen: Annotated[
         str,
         about(HTTP, "HOST:PORT to listen on. Port 0: any free port.", empty="no interface"),
-    ] = "127.0.0.1:0"
+    ] = _LOOPBACK
     token: Annotated[
         str,
         about(
@@ -238,7 +299,7 @@ class Settings:
     gossip: Annotated[
         str,
         about(GOSSIP, "HOST:PORT for gossip, UDP and TCP. Port 0: any free port.", empty="none"),
-    ] = "127.0.0.1:0"
+    ] = _LOOPBACK
     advertise: Annotated[
         str,
         about(
@@ -266,14 +327,12 @@ class Settings:
         if isinstance(self.state_dir, Path):
             object.__setattr__(self, "state_dir", str(self.state_dir))
         check_all(self, DECLARED)
-        for what in ("name", "cluster"):
-            check_name(what, getattr(self, what))
-        if (self.version_scheme == "list") != bool(self.version_list):
-            raise ConfigError(
-                f"version_scheme is {self.version_scheme}, but version_list is"
-                f" {self.version_list or 'missing'}",
-                hint="give a version_list together with version_scheme list only",
-            )
+        if self.ephemeral or self.observer:
+            self._make_ephemeral()
+        if self.name or not self.ephemeral:
+            check_name("name", self.name)
+        check_name("cluster", self.cluster)
+        self._check_versions()
         if 1 + len(self.lock_servers) not in _LOCK_SERVERS:
             raise ConfigError(
                 f"lock_servers has {len(self.lock_servers)} entries",
@@ -309,9 +368,58 @@ class Settings:
                 "certificate and certificate_key belong together", hint="give both, or none"
             )
         self._check_gossip()
-        texts = [self.zone, *self.labels, *self.labels.values()]
+        texts = [self.zone, self.build, *self.labels, *self.labels.values()]
         if any(text != text.encode(errors="replace").decode() for text in texts):
             raise ConfigError("zone and labels are not valid text", hint="give them in UTF-8")
+
+    @property
+    def has_changes(self) -> bool:
+        """True if the versions are the names in `changes`, even if there is none yet."""
+        return not isinstance(self.changes, _NoChanges)
+
+    @property
+    def shown_labels(self) -> dict[str, str]:
+        """The labels that other nodes see. The build is one of them."""
+        return {**self.labels, "build": self.build} if self.build else dict(self.labels)
+
+    def _check_versions(self) -> None:
+        if self.has_changes:
+            object.__setattr__(self, "changes", tuple(self.changes))
+            if self.version_list or self.version_scheme not in ("pep440", "list"):
+                raise ConfigError(
+                    "changes are given together with version_scheme or version_list",
+                    hint="remove those two: the changes are the list of versions",
+                )
+        elif not self.installed:
+            raise ConfigError(
+                "the node has no version", hint='give installed="1.0", or a list of changes'
+            )
+        elif (self.version_scheme == "list") != bool(self.version_list):
+            raise ConfigError(
+                f"version_scheme is {self.version_scheme}, but version_list is"
+                f" {self.version_list or 'missing'}",
+                hint="give a version_list together with version_scheme list only",
+            )
+
+    def _make_ephemeral(self) -> None:
+        """Apply the defaults of an ephemeral node, and refuse what contradicts them."""
+        if self.state_dir or self.on_stop == "stay":
+            raise ConfigError(
+                "an ephemeral node never returns, but state_dir or on_stop = stay is given",
+                hint="remove that setting",
+            )
+        defaults: dict[str, object] = {
+            "ephemeral": True,
+            "lease_s": self.lease_s or _EPHEMERAL_LEASE_S,
+        }
+        if isinstance(self.bake_s, _NoSeconds) and not self.observer:
+            defaults["bake_s"] = _EPHEMERAL_BAKE_S
+        if self.listen == _LOOPBACK and not self.token:
+            defaults["listen"] = ""
+        if self.gossip == _LOOPBACK and not (self.join or self.advertise or self.keyring):
+            defaults["gossip"] = ""
+        for name, value in defaults.items():
+            object.__setattr__(self, name, value)
 
     def _check_gossip(self) -> None:
         if not self.gossip:
@@ -340,6 +448,12 @@ class Settings:
             _, port = split_address(entry)
             if not port:
                 raise ConfigError(f"join has {entry!r}", hint="give the gossip port of that node")
+
+
+class WorkerSettings(Settings):
+    """Settings of a worker process, which its server replaces soon after it has ended (R52)."""
+
+    __slots__ = ()
 
 
 DECLARED = declarations(Settings)

@@ -105,6 +105,17 @@ def is_in_use(directory: Path) -> bool:
     return False
 
 
+class NoDisk:
+    """`ports.Disk` of an ephemeral node, which never starts again under its name."""
+
+    def load(self) -> PersistedState:
+        """Return an empty state."""
+        return PersistedState()
+
+    def save(self, state: PersistedState) -> None:
+        """Do nothing: the node itself remembers the state for as long as it matters."""
+
+
 class FileDisk:
     """`ports.Disk` in a directory that one process uses at a time.
 

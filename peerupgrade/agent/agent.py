@@ -185,6 +185,11 @@ class Agent:
         manager: ServiceManager,
         reload: Reload,
     ) -> None:
+        if settings.ephemeral and (own.run or own.task_commands):
+            raise ConfigError(
+                "an ephemeral agent keeps no files, which run and task_commands need",
+                hint="let the platform run the program, and the agent as a sidecar",
+            )
         self._listen = settings.listen
         keeps_port = not handover.held or settings.listen in handover.held
         self.settings = replace(
@@ -271,7 +276,7 @@ class Agent:
                 os.close(self._handover.store_fd)  # the node uses the store now
             self.has_started = True
             if url:
-                log.info("%s: %s", self.settings.name, url)
+                log.info("%s: %s", self._node.settings.name, url)
             self._report_to_service_manager(stack)
             if self._program is not None:
                 self._program.start(self._node, url)
@@ -288,7 +293,7 @@ class Agent:
                 stack.pop_all()
                 await self._hand_over(url)
             self._service_manager.notify(STOPPING="1", STATUS="stopping")
-        log.info("%s: stopped", self.settings.name)
+        log.info("%s: stopped", self._node.settings.name)
         return ExitCode.OK
 
     async def _stop_node(self) -> None:
@@ -318,9 +323,10 @@ class Agent:
     async def _with_installed(self) -> Settings:
         """Read the installed version after ending the steps that an earlier agent left running."""
         directory = state_directory(self.settings)
-        with closing(FileDisk(directory)):  # fails while another agent runs
-            await STEP_PROGRAMS.keep_in(directory / "running")
-            OUTPUT_LOG.keep_in(directory)
+        if not self.settings.ephemeral:
+            with closing(FileDisk(directory)):  # fails while another agent runs
+                await STEP_PROGRAMS.keep_in(directory / "running")
+                OUTPUT_LOG.keep_in(directory)
         if self._program is not None:
             await self._program.take_over(leased=bool(self.settings.lease_s))
         lowest = self.settings.lowest_supported

@@ -128,7 +128,7 @@ class AgentNode(Node):
         found = await self._read_labels()
         if found != self._read:
             changed = replace(self.settings, labels={**self.settings.labels, **found})
-            self._parts.driver.feed(DetailsChanged(labels=dict(changed.labels)))
+            self._parts.driver.feed(DetailsChanged(labels=changed.shown_labels))
             self._read = found
 
     async def _keep_labels_current(self) -> None:
@@ -152,7 +152,7 @@ class AgentNode(Node):
             self._served.change_tokens(settings)
         if DETAILS & set(changed):
             address = settings.address or (self._served.address if self._served else "")
-            labels = {**settings.labels, **self._read}
+            labels = {**settings.shown_labels, **self._read}
             self._parts.driver.feed(DetailsChanged(address, labels))
             self.settings = replace(self.settings, labels=settings.labels, address=settings.address)
 

@@ -93,7 +93,7 @@ class Configuration:
         Raises:
             ConfigError: a setting is missing or wrong.
         """
-        if "name" not in self.node:
+        if "name" not in self.node and not (self.value("ephemeral") or self.value("observer")):
             raise ConfigError(
                 "the node has no name",
                 hint="give --name, PEERUPGRADE_NAME, or name above the tables of a TOML file",

@@ -31,6 +31,8 @@ async def read_installed(configuration: Configuration, by_steps: ReadVersion | N
         text = _of_package(agent.installed_package)
     elif given:
         text = given
+    elif "changes" in configuration.node:
+        text = configuration.node["changes"][-1]
     elif by_steps is not None:
         text = await _of_steps(by_steps)
     else:

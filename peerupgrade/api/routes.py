@@ -50,6 +50,7 @@ from peerupgrade.core.planning.downgrade_plan import DowngradePlan, plan_downgra
 from peerupgrade.core.planning.expected_blockers import command_fails
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
+from peerupgrade.core.raising.bake import EndBake
 from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
 from peerupgrade.core.raising.repartition import ChangePartitions
@@ -263,6 +264,10 @@ class Handlers:
     @_answers(Contract.release)
     async def _release(self, request: Author) -> status.ClusterRecord:
         return _changed(await self._view.submit(ReleaseHold(request.by, request.reason)))
+
+    @_answers(Contract.end_bake)
+    async def _end_bake(self, request: Author) -> status.ClusterRecord:
+        return _changed(await self._view.run_command(EndBake(request.by, request.reason)))
 
     @_answers(Contract.add_freeze)
     async def _add_freeze(self, request: requests.AddFreeze) -> status.ClusterRecord:

@@ -46,6 +46,7 @@ class Command:
 
 
 NOUNS = {
+    "bake": "End the time for which a release runs before it becomes active.",
     "data": "Inspect shared data, and control its conversion.",
     "downgrade": "Lower the acting version.",
     "fleet": "Upgrade several clusters, one after the other.",

@@ -56,6 +56,7 @@ CurrentWriter: TypeAlias = Callable[[], tuple[Origin, Version] | None]
 log = logging.getLogger("peerupgrade")
 
 _RETRY = "read the record again and retry the write once the node operates"
+_ATTEMPTS = 5  # of a write that the store refuses as outdated
 _CHANGES_MAX = 50_000
 _MIB = 2**20
 _BYTES_MAX = 64 * _MIB
@@ -78,6 +79,10 @@ class Record:
     stamp: int
 
 
+async def _never(_refused: Origin | None, _reason: str) -> bool:
+    return False
+
+
 @dataclass(frozen=True, slots=True)
 class Access:
     """What a collection needs from its node.
@@ -89,6 +94,8 @@ class Access:
         latency: records the latency of the commands.
         parse: reads a version in the scheme of the cluster.
         keeps_types: tells whether all members can read the types of `data.types`.
+        catch_up: waits briefly until the node can write again, and returns whether another attempt
+            makes sense. It gets the refused origin and the reason; None if nothing was sent.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
@@ -96,6 +103,7 @@ class Access:
     latency: LatencyMeter
     parse: Callable[[str], Version] = parse_version
     keeps_types: Callable[[], bool] = lambda: True
+    catch_up: Callable[[Origin | None, str], Awaitable[bool]] = _never
 
 
 class Collection:
@@ -222,8 +230,8 @@ class Collection:
             The new stamp of the record.
 
         Raises:
-            StaleVersionError: the node does not operate, or the acting version has just risen;
-                nothing was written.
+            StaleVersionError: the node does not operate, or has not followed a new acting version
+                within seconds; nothing was written. If it has, the write is repeated instead.
             ConflictError: the record has another stamp; nothing was written.
             DataError: the value cannot be converted to the format of the operating version.
         """
@@ -250,14 +258,13 @@ class Collection:
                 f" {_CHANGES_MAX:,} are made together: the store serves nobody meanwhile",
                 hint="commit several smaller batches",
             )
-        origin, operating = self._writer()
-        target = self.formats.written_at(operating)
-        wire = tuple(change.encode(self.formats, target) for change in changes)
-        self._check_size(wire)
-        for change, put in zip(changes, wire, strict=True):
-            if isinstance(put, Put):
-                self._warn_of_loss(change, put)
-        reply = await self._ask(Write(origin, self.name, wire))
+        origin, operating, reply = await self._attempt(changes)
+        for _ in range(1, _ATTEMPTS):  # nothing was written, so encoding it again is safe
+            if not isinstance(reply, Stale) or not await self._access.catch_up(
+                origin, reply.reason
+            ):
+                break
+            origin, operating, reply = await self._attempt(changes)
         match reply:
             case Written(stamps):
                 return stamps
@@ -284,6 +291,19 @@ class Collection:
                 )
             case _:
                 raise DataError(f"unexpected reply of the store: {reply!r}", hint="report this bug")
+
+    async def _attempt(self, changes: Sequence[_Change]) -> tuple[Origin, Version, Reply]:
+        """Encode the changes for the operating version, and send them."""
+        if self._access.current_writer() is None:
+            await self._access.catch_up(None, "")
+        origin, operating = self._writer()
+        target = self.formats.written_at(operating)
+        wire = tuple(change.encode(self.formats, target) for change in changes)
+        self._check_size(wire)
+        for change, put in zip(changes, wire, strict=True):
+            if isinstance(put, Put):
+                self._warn_of_loss(change, put)
+        return origin, operating, await self._ask(Write(origin, self.name, wire))
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
         sizes = Counter[str]()

@@ -6,6 +6,7 @@ add_node(app, node)
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Container
 from contextlib import AsyncExitStack
 
@@ -16,6 +17,7 @@ from peerupgrade.errors import SuspendedError
 from peerupgrade.runtime.node import Node
 
 NODE = web.AppKey("peerupgrade", Node)
+_POLL_S = 0.01
 
 
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
@@ -33,9 +35,20 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
+        node.expect_startup()
         async with node:
             await node.serve()
-            yield
+            starting = asyncio.create_task(report_startup())
+            try:
+                yield
+            finally:
+                starting.cancel()
+
+    async def report_startup() -> None:
+        # No signal follows the last handler of `on_startup`, but the runner then freezes the app.
+        while not app.frozen:  # noqa: ASYNC110 - there is no event to wait for
+            await asyncio.sleep(_POLL_S)
+        node.startup_done()
 
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:

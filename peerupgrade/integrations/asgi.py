@@ -77,9 +77,9 @@ class NodeMiddleware:
         if self._node.is_running:  # the program itself runs it
             return None
         log.warning(
-            "the server sends no lifespan events, so node %s starts with the first request, and"
-            " stays a member when the server stops: turn lifespan events on, or run the node in the"
-            " outer application. Tests need `with TestClient(app)`",
+            "the server sends no lifespan events, so node %s starts with the first request: turn"
+            " lifespan events on, or run the node in the outer application. Tests need"
+            " `with TestClient(app)`",
             self._node.settings.name,
         )
         self._starting = starting = loop.create_future()
@@ -87,7 +87,7 @@ class NodeMiddleware:
         return starting
 
     async def _keep(self, starting: asyncio.Future[None]) -> None:
-        """Run the node until the event loop ends, which also ends the tasks of the node."""
+        """Run the node until the event loop ends, and stop it then."""
         try:
             await self._node.start()
             await self._node.wait_operating()
@@ -102,7 +102,7 @@ class NodeMiddleware:
             self._starting = None  # the next request tries again
         finally:
             starting.cancel()
-            await self._node.kill()
+            await self._node.stop()
 
     async def _guarded(self, scope: Message, receive: Receive, send: Send) -> None:
         async with AsyncExitStack() as stack:
@@ -141,6 +141,7 @@ class _Lifespan:
     async def run(self, app: Application, scope: Message) -> None:
         """Start the node, run the application, and stop the node."""
         self._startup = await self._receive()
+        self._node.expect_startup()
         try:
             async with self._node:
                 await self._node.serve()
@@ -169,6 +170,8 @@ class _Lifespan:
     async def _answer(self, message: Message) -> None:
         """Stop the node before the server learns that the application has ended."""
         self._has_answered = True
-        if message["type"] != "lifespan.startup.complete":
+        if message["type"] == "lifespan.startup.complete":
+            self._node.startup_done()
+        else:
             await self._node.stop()
         await self._send(message)

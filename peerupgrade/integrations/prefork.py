@@ -4,7 +4,8 @@
 
 Each worker is a member of the cluster. Theory of operation: a worker takes the lowest free number,
 and holds a lock on it until its process ends, however it ends. A worker that replaces a crashed one
-therefore gets its number and name, and continues with its persisted state.
+therefore gets its number and name, and continues with its persisted state. A worker that
+stops cannot know whether it will be replaced, so it holds its place for a while (R52).
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import fcntl
 import multiprocessing
 import os
 import traceback
-from dataclasses import replace
+from dataclasses import fields, replace
 from itertools import count
 from pathlib import Path
 
@@ -21,7 +22,7 @@ from peerupgrade.adapters.disk import open_state_directory
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.connections import state_directory
-from peerupgrade.settings import Settings
+from peerupgrade.settings import Settings, WorkerSettings
 
 _LOCK = "worker.lock"
 
@@ -29,7 +30,7 @@ _LOCK = "worker.lock"
 def worker_settings(settings: Settings) -> Settings:
     """Return the settings of this worker, with a name and a state directory of its own.
 
-    Call it once, in the worker.
+    Call it once, in the worker. Ephemeral nodes need none of this, and get their settings back.
 
     Args:
         settings: the same for all workers of this machine. The names of the workers are `name-1`,
@@ -39,7 +40,11 @@ def worker_settings(settings: Settings) -> Settings:
         ConfigError: the state directory cannot be written, or gunicorn loads the application before
             it starts its workers (`--preload`).
     """
+    if settings.ephemeral:
+        return settings
     if _is_worker():
+        given = {one.name: getattr(settings, one.name) for one in fields(settings)}
+        settings = WorkerSettings(**given)
         end_with_parent = die_with_parent(os.getppid())
         if end_with_parent is not None:
             end_with_parent()  # both servers leave their workers behind if they are killed

@@ -4,15 +4,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
+from peerupgrade.core.membership.serving import is_held_out, is_returning, serving_behaviour
 from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.messages.effects import Timer
+from peerupgrade.core.messages.inputs import TimerFired
+from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.requests import Origin, ReadSnapshot
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.refusals import other_store_error, refusal_error, version_message
 from peerupgrade.errors import RefusedError, UnavailableError
-from peerupgrade.runtime.driver import Driver
-from peerupgrade.runtime.waiters import Waiters
+from peerupgrade.runtime.driver import Driver, Ports
+from peerupgrade.runtime.failed_start import late_rollback, stuck_verification
+from peerupgrade.runtime.waiters import Waiters, finishes_within
+
+_PEERS_S = 1.0  # for an answer by gossip
+_SWITCH_S, _VERIFY_S = 1.0, 10.0  # that a write waits before each attempt
 
 
 class NodeConditions:
@@ -22,52 +33,145 @@ class NodeConditions:
         is_stopping: the node is being stopped, so its end is not an error.
     """
 
-    def __init__(self, core: NodeCore, driver: Driver, waiters: Waiters) -> None:
+    def __init__(
+        self, core: NodeCore, driver: Driver, waiters: Waiters, ports: Ports, cluster: str
+    ) -> None:
+        self._ports, self._cluster = ports, cluster
         self._core = core
         self._driver = driver
         self._waiters = waiters
         self.is_stopping = False
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
-        """Wait until the node operates.
+        """Wait until the node operates, or its program may serve unconfirmed.
 
         Args:
-            timeout_s: limit for the first response of the store; None: no limit.
+            timeout_s: limit for the first response of the store, and for its verification if that
+                needs an operator; None: no limit.
             patient: keep waiting while the installed version is older than the acting version.
 
         Raises:
             RefusedError: the cluster does not admit the node.
             UnavailableError: the store did not respond in time.
         """
+        config = self._core.membership.config
+        try:
+            if config.ephemeral:
+                await self._wait_available(timeout_s, patient=patient)
+            else:
+                await self._wait_confirmed(timeout_s, patient=patient)
+        except RefusedError as error:
+            is_late = error.rule == Rule.INSTALLED_BELOW_ACTING
+            has_platform = config.ephemeral or config.bake_ms
+            snapshot = await self._snapshot() if is_late and has_platform else None
+            if snapshot is None:
+                raise
+            raise late_rollback(error, snapshot, config, self._cluster) from None
+
+    async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
+        """Wait for the admission of an ephemeral node only while its store is likely to give it."""
+        membership = self._core.membership
+
+        def is_available() -> bool:
+            return serving_behaviour(membership, self._ports.clock.now_s()) is not None
+
+        def is_decided() -> bool:
+            is_refused = membership.refusal is not None and is_held_out(membership) and not patient
+            is_down = membership.store_failed_s is not None and is_available()
+            return is_down or is_refused or self._is_start_decided(patient=patient)
+
+        while not await finishes_within(self._until(is_decided), timeout_s):
+            if is_available() and (membership.view is None or not membership.view.verified):
+                return
+        gossiping = self._core.gossiping
+        if membership.store_failed_s is not None and is_available():
+            if gossiping is not None and gossiping.join:
+                left_s = membership.store_failed_s + _PEERS_S - self._ports.clock.now_s()
+                await finishes_within(self._until(self._may_serve), left_s)
+        elif membership.operating is None and membership.refusal is not None:
+            config = membership.config
+            versions = (config.installed, config.lowest, config.scheme)
+            raise refusal_error(membership.refusal, config.id, *versions)
+        elif not self._may_serve():
+            raise self._below_acting_error()
+
+    async def _wait_confirmed(self, timeout_s: float | None, *, patient: bool) -> None:
         membership = self._core.membership
         try:
             async with asyncio.timeout(None if membership.is_patient else timeout_s):
-                await self._until(lambda: membership.view is not None)
+                await self._until(lambda: membership.view is not None or self._may_serve())
         except TimeoutError:
             if membership.store_failure:  # it has a hint of its own
                 raise UnavailableError(membership.store_failure) from None
             raise UnavailableError(
                 "the store does not answer", hint="start it, or give another URL with --store"
             ) from None
-        await self._until(
-            lambda: membership.operating is not None or (not patient and self._is_below_acting())
+        is_decided = partial(self._is_start_decided, patient=patient)
+        while not await finishes_within(self._until(is_decided), None if patient else timeout_s):
+            is_starting = membership.state is NodeState.STARTING
+            snapshot = await self._snapshot() if is_starting else None
+            if snapshot and (error := stuck_verification(snapshot, membership.config.id)):
+                raise error
+        if not self._may_serve():
+            raise self._below_acting_error()
+
+    def _may_serve(self) -> bool:
+        return self._core.membership.operating is not None or self._core.membership.is_unconfirmed
+
+    def _is_start_decided(self, *, patient: bool) -> bool:
+        return self._may_serve() or (not patient and self._is_below_acting())
+
+    def _below_acting_error(self) -> RefusedError:
+        membership = self._core.membership
+        config, rule = membership.config, membership.rule
+        message, hint = version_message(
+            rule, membership.newest_record, f"node {config.id!r}", config.installed, config.lowest
         )
-        if membership.operating is None:
-            config, rule = membership.config, membership.rule
-            message, hint = version_message(
-                rule,
-                membership.newest_record,
-                f"node {config.id!r}",
-                config.installed,
-                config.lowest,
-            )
-            raise RefusedError(message, rule=rule, hint=hint)
+        return RefusedError(message, rule=rule, hint=hint)
+
+    async def _snapshot(self) -> Snapshot | None:
+        reply = await self._ports.store.call(ReadSnapshot())
+        return reply.snapshot if isinstance(reply, SnapshotRead) else None
+
+    @property
+    def may_be_returning(self) -> bool:
+        """True if `wait_returned` has something to do; any thread can ask."""
+        membership, now_s = self._core.membership, self._ports.clock.now_s()
+        is_unnoticed = membership.registered and membership.lease.has_lapsed(now_s)
+        return is_unnoticed or is_returning(membership, now_s)
+
+    async def wait_returned(self) -> None:
+        """Wait for the moment that the node needs to be admitted again after its lease."""
+        membership, now_s = self._core.membership, self._ports.clock.now_s
+        # In a process that was frozen, a request can be handled before the timer of the lease.
+        self._driver.feed(TimerFired(Timer.LEASE, -1))
+        returned = self._waiters.until(lambda: not is_returning(membership, now_s()))
+        await finishes_within(returned, membership.lease.returns_until_s - now_s())
 
     def _is_below_acting(self) -> bool:
         """Whether the store knows the node as a member with too old a version (R31)."""
         membership = self._core.membership
         is_standby = membership.state is NodeState.STANDBY
         return is_standby and membership.rule == Rule.INSTALLED_BELOW_ACTING
+
+    async def wait_writable(self, refused: Origin | None, reason: str) -> bool:
+        """Wait briefly until the node may write under another origin; see `Access.catch_up`."""
+        membership = self._core.membership
+        if self.may_be_returning:
+            await self.wait_returned()
+        is_ephemeral = membership.config.ephemeral
+
+        def is_over() -> bool:
+            is_hopeless = membership.store_failed_s is not None or is_held_out(membership)
+            return membership.origin not in (refused, None) or is_hopeless or self.is_stopping
+
+        if refused is None:
+            # An ephemeral node serves during the quarantine after an outage, which is short.
+            return is_ephemeral and await finishes_within(self._waiters.until(is_over), _VERIFY_S)
+        if reason != "acting" and not membership.config.lease_s:
+            return False  # only a node with a lease returns from an exclusion by itself
+        await finishes_within(self._waiters.until(is_over), _SWITCH_S)
+        return True
 
     async def wait_record(
         self, reached: Callable[[ClusterRecord], bool], timeout_s: float | None

@@ -5,16 +5,16 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeAlias
 
 from peerupgrade.adapters.addresses import to_text
 from peerupgrade.adapters.clock import BoottimeClock
-from peerupgrade.adapters.disk import FileDisk, has_persisted_state, read_state
+from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
 from peerupgrade.adapters.embedded.binary import find_server
-from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
+from peerupgrade.adapters.embedded.server import EmbeddedServer, is_intact, keep_running
 from peerupgrade.adapters.embedded.shared import hold_server, shared_server
 from peerupgrade.adapters.gossip import gossip_link
 from peerupgrade.adapters.redis.bus import RedisBus
@@ -32,7 +32,8 @@ from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.requests import ReadRecord
 from peerupgrade.core.refusals import other_store_error
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.runtime.disk_writer import disk_writer
+from peerupgrade.ports import Disk
+from peerupgrade.runtime.disk_writer import DirectWriter, disk_writer
 from peerupgrade.runtime.driver import Ports
 from peerupgrade.runtime.serving import read_access, read_certificate
 from peerupgrade.settings import Settings, split_address
@@ -48,7 +49,9 @@ Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[tuple[Ports, Sequ
 
 
 def state_directory(settings: Settings) -> Path:
-    """Directory for the persisted state of a node."""
+    """Directory for the persisted state of a node; that of an ephemeral one does not exist."""
+    if settings.ephemeral:
+        return Path("/nonexistent")
     if settings.state_dir:
         return Path(settings.state_dir)
     return _cluster_directory(settings) / settings.name
@@ -145,7 +148,9 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
     Raises:
         ConfigError: a node could not start with these settings.
     """
-    _check_directory(state_directory(settings))
+    _check_has_store(settings)
+    if not settings.ephemeral:
+        _check_directory(state_directory(settings))
     if not settings.store:
         find_server()
     store_links(settings, parse_store_url(settings.store or _ANY_STORE))
@@ -157,6 +162,15 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
         changed = replace(settings, gossip=_unless_held(settings.gossip, held))
         async with gossip_link(changed):
             pass
+
+
+def _check_has_store(settings: Settings) -> None:
+    """Refuse what would silently give each container a cluster of its own."""
+    if settings.ephemeral and not settings.observer and not settings.store:
+        raise ConfigError(
+            "the node is ephemeral, but no store is given",
+            hint="set store to the URL of a Redis or Valkey server that all containers reach",
+        )
 
 
 def _unless_held(address: str, held: Collection[str]) -> str:
@@ -228,9 +242,10 @@ async def open_ports(
     """
     async with AsyncExitStack() as stack:
         is_new_cluster = _is_new_cluster(settings)
-        directory = state_directory(settings)
-        disk = FileDisk(directory)
-        stack.callback(disk.close)
+        _check_has_store(settings)
+        disk: Disk = NoDisk()
+        if not settings.ephemeral:
+            disk = stack.enter_context(closing(FileDisk(state_directory(settings))))
         place = _store_place(settings)
         before = disk.load().store
         if not settings.store and "://" in before and before != place_of(settings.moved_from):
@@ -283,8 +298,9 @@ async def open_ports(
             disk,
             BoottimeClock(),
             transport,
-            disk_writer(directory),
+            DirectWriter() if settings.ephemeral else disk_writer(state_directory(settings)),
             is_new_cluster=is_new_cluster,
             store_place=place,
+            is_store_intact=not settings.store and is_intact(_embedded_directory(settings)),
         )
         yield ports, links

@@ -21,7 +21,7 @@ class Events:
     """Logs the events of one node and sends them to all listeners."""
 
     def __init__(self, node: str) -> None:
-        self._node = node
+        self.node = node
         self._listeners: set[asyncio.Queue[NodeEvent]] = set()
 
     def publish(self, event: EventName, detail: str, record: ClusterRecord | None) -> None:
@@ -38,10 +38,10 @@ class Events:
         detail = masked(detail)
         revision = record.revision if record is not None else 0
         rollout = record.rollout.id if record is not None and record.rollout is not None else None
-        parts = {"node": self._node, "event": str(event), "detail": detail, "revision": revision}
+        parts = {"node": self.node, "event": str(event), "detail": detail, "revision": revision}
         parts |= {"rollout": rollout} if rollout else {}
-        log.log(level, "%s: %s %s", self._node, event, detail, extra={"event": parts})
-        happened = NodeEvent(unix_ms(), self._node, event, detail, revision)
+        log.log(level, "%s: %s %s", self.node, event, detail, extra={"event": parts})
+        happened = NodeEvent(unix_ms(), self.node, event, detail, revision)
         for queue in self._listeners:
             if queue.full():
                 queue.get_nowait()

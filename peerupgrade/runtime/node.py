@@ -10,10 +10,15 @@ The node runs in the application's own event loop.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+import re
+import secrets
+import socket
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -29,6 +34,7 @@ from peerupgrade.core.explain.notifications import USUAL_EVENTS
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Probing, Supervision
+from peerupgrade.core.membership.serving import UNKNOWN, last_behaviour, serving_behaviour
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import DetailsChanged, Resign, SetAway, Stop
 from peerupgrade.core.messages.replies import Reply
@@ -47,11 +53,12 @@ from peerupgrade.runtime.conditions import NodeConditions
 from peerupgrade.runtime.connections import Connect, open_ports, place_of
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.event_log import Events
+from peerupgrade.runtime.lifetime import NodeThread, StopAtEnd
 from peerupgrade.runtime.notifier import Notifier
 from peerupgrade.runtime.operations import Operations
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.calling import check_callback
-from peerupgrade.runtime.program.guards import Guards
+from peerupgrade.runtime.program.guards import Guards, running_loop
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.switches import OnActing
@@ -59,14 +66,19 @@ from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
 from peerupgrade.runtime.receivers import Notifying, OnNotification
 from peerupgrade.runtime.serving import Listening, serve
-from peerupgrade.runtime.version_reader import VersionReader
+from peerupgrade.runtime.startup import Startup
+from peerupgrade.runtime.version_reader import VersionReader, supported
 from peerupgrade.runtime.waiters import Waiters, finishes_within
 from peerupgrade.secrecy import keep_secret
-from peerupgrade.settings import Settings, check_name
+from peerupgrade.settings import Settings, WorkerSettings, check_name
 
 log = logging.getLogger("peerupgrade")
 
 _DEFAULT_PROBING = Probing()
+_LINGER_S = 30.0  # for the start of a worker's successor, as long as gunicorn allows
+_HURRIED_STOP_S = 2.0  # of a process whose successor waits, while the store is down
+# What forked processes have inherited from running nodes. Closing it would disturb the parent.
+_INHERITED: list[object] = []
 
 _T = TypeVar("_T")
 # Decorators return a function as it is, also for type checkers.
@@ -112,7 +124,7 @@ class Node(OldNode):
                 hint='give Settings(name="a", installed="1.0")',
             )
         keep_secret(settings.token)
-        self.settings = settings
+        self.settings = self._given = settings
         self._connect = connect
         self._read_store: Callable[[], str] | None = None
         self._versions = VersionReader(settings)
@@ -131,6 +143,11 @@ class Node(OldNode):
         self._has_warned = False
         self._lacks_types = False  # the cluster was last seen below the protocol level for them
         self._served: Listening | None = None
+        self._expects_startup = False
+        self._startup: Startup | None = None
+        self._stop_at_end: StopAtEnd | None = None
+        self._thread: NodeThread | None = None
+        self._forking = threading.Lock()
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -175,10 +192,13 @@ class Node(OldNode):
             raise
 
     async def _start(self) -> None:
+        if self.settings.ephemeral:  # not earlier, because the process may have been forked since
+            self._rename(_generated_name(self._given.name))
+        has_startup, self._expects_startup = self._expects_startup, False
         more = () if self._read_store is None else (self._read_store,)
         connecting = self._connect(self.settings, *more)
         ports, links = await self._resources.enter_async_context(connecting)
-        core = await self._make_core(ports)
+        core = await self._make_core(ports, has_startup=has_startup)
         driver = Driver(core, ports, self._application, self._after_input)
         operations = Operations(
             cluster=self.settings.cluster,
@@ -192,7 +212,8 @@ class Node(OldNode):
             event_log=self._events,
             receivers=self._notifying,
         )
-        conditions = NodeConditions(core, driver, self._waiters)
+        conditions = NodeConditions(core, driver, self._waiters, ports, self.settings.cluster)
+        self._startup = Startup(driver.feed, ports.clock.now_s) if has_startup else None
         place = os.getpid(), asyncio.get_running_loop()
         self._started = _Started(*place, core, ports, driver, conditions, operations)
         driver.start()
@@ -200,19 +221,27 @@ class Node(OldNode):
             driver.spawn(Notifier(wanted, operations).run())
         if ports.transport is not None:
             await ports.transport.start(driver.receive_packet)
+        if core.config.has_own_program:
+            self._stop_at_end = StopAtEnd(self.stop)
 
-    async def _make_core(self, ports: Ports) -> NodeCore:
+    def _rename(self, name: str) -> None:
+        self.settings = dataclasses.replace(self.settings, name=name)
+        self._config = replace(self._config, id=name)
+        self._application.name = self._events.node = name
+
+    async def _make_core(self, ports: Ports, *, has_startup: bool) -> NodeCore:
         settings, application = self.settings, self._application
         gossiping = await self._gossip_config(ports.transport)
         config = replace(
             self._config,
             collections={name: one.versions for name, one in application.formats.items()},
-            steps=application.hooks.versions,
+            steps={} if settings.observer else application.hooks.versions,
             installs=application.turns.installs,
             restarts=application.turns.restarts,
             prepares=application.turns.prepares,
             gossip=gossiping.address if gossiping else "",
             is_new_cluster=ports.is_new_cluster,
+            is_store_intact=ports.is_store_intact,
             store=ports.store_place,
         )
         state = ports.disk.load()
@@ -225,7 +254,7 @@ class Node(OldNode):
             rng=ports.rng,
             pace=Pace(full=settings.conversion_pace == "full"),
             probing=application.health_checks.probing,
-            supervision=self._supervision,
+            supervision=Supervision(healthy_after_s=0.0) if has_startup else self._supervision,
             checks=application.upgrade_checks.all,
             gossiping=gossiping,
         )
@@ -234,6 +263,64 @@ class Node(OldNode):
         if transport is None:
             return None
         return GossipConfig(transport.address, tuple(await resolve(self.settings.join)))
+
+    def expect_startup(self) -> None:
+        """Hold raises back from the next `start` until `startup_done`, as the integrations do.
+
+        A release that fails in its own startup then cannot lock the previous one out. The node can
+        be used meanwhile. Its health checks must also pass before a raise.
+        """
+        self._expects_startup = True
+
+    def startup_done(self) -> None:
+        """Report that the application has started. Waiting for a version implies that."""
+        if self._startup is not None:
+            self._startup.end()
+
+    def start_in_thread(self) -> None:
+        """Start the node in a thread of its own, and wait as `async with` does.
+
+        This is for programs without asyncio, which use `guard_sync`. The node stops when the
+        process exits. If it is ephemeral, a forked process starts its own node on first use.
+
+        Raises:
+            PeerUpgradeError: as for `start`, `wait_operating` and `serve`.
+        """
+        if self._thread is not None and self._thread.process != os.getpid():
+            self._leave_parent()
+
+        async def start() -> None:
+            async with AsyncExitStack() as stack:
+                await stack.enter_async_context(self)
+                await self.serve()
+                stack.pop_all()
+
+        self._thread = NodeThread(start)
+
+    def stop_thread(self) -> None:
+        """Stop the node of `start_in_thread`, in a process that runs no exit handlers."""
+        thread = self._thread
+        if thread is not None and thread.process == os.getpid():
+            self._thread = None
+            asyncio.run_coroutine_threadsafe(self.stop(), self._parts.loop).result()
+            thread.close()
+
+    def _leave_parent(self) -> None:
+        """Forget the node that runs in the process from which this one was forked."""
+        _INHERITED.append(vars(self).copy())
+        self._resources, self._http, self._waiters = AsyncExitStack(), AsyncExitStack(), Waiters()
+        self._is_running = False
+
+    def _follow_fork(self) -> None:
+        """Start this process's own ephemeral node, if the thread was left behind by a fork."""
+        if self._thread is None or self._thread.process == os.getpid():
+            return
+        # The node's own callbacks may ask a gate while it starts.
+        is_starting = self._started is not None and self._started.loop is running_loop()
+        if self.settings.ephemeral and not is_starting:
+            with self._forking:
+                if self._thread.process != os.getpid():
+                    self.start_in_thread()
 
     async def serve(self) -> str:
         """Serve the HTTP API until the node stops, so that operators can reach the started node.
@@ -265,6 +352,7 @@ class Node(OldNode):
         if leave is None:
             leave = self.settings.on_stop == "leave"
         try:
+            await self._dismiss_stop_at_end()
             await self._http.aclose()
             await self._sign_off(parts, leave)
         finally:
@@ -277,21 +365,35 @@ class Node(OldNode):
         parts = self._started
         if parts is not None and self._is_running:
             parts.conditions.is_stopping = True
+            await self._dismiss_stop_at_end()
             await self._http.aclose()
             await parts.driver.close()
             await self._resources.aclose()
             self._is_running = False
+
+    async def _dismiss_stop_at_end(self) -> None:
+        pending, self._stop_at_end = self._stop_at_end, None
+        if pending is not None:
+            await pending.dismiss()
 
     async def _sign_off(self, parts: _Started, leave: bool) -> None:
         """Drain the node and update its membership; both share `stop_timeout_s`."""
         timeout_s, now_s = self.settings.stop_timeout_s, parts.ports.clock.now_s
         deadline_s = now_s() + timeout_s
         parts.driver.feed(Resign())
-        parts.driver.feed(SetAway(True))  # no new operation starts from here on
+        membership = parts.core.membership
+        # A member that is away outlasts its lease, so it would stay if it is killed in the drain.
+        if not (leave and self.settings.lease_s):
+            parts.driver.feed(SetAway(True))
         if not await finishes_within(self._application.guards.drained(None), timeout_s):
             oldest = self._application.guards.oldest(None, self.settings.name)
             log.warning("operations still run after %.0f s: %s", timeout_s, oldest)
         parts.driver.feed(Stop(leave))
+        if membership.config.ephemeral or membership.config.linger_ms:
+            await finishes_within(parts.driver.wait_stopped(), _HURRIED_STOP_S)
+            if membership.store_failed_s is not None:
+                log.info("%s: the store is down, so it stops without leaving", self.settings.name)
+                return
         if not await finishes_within(parts.driver.wait_stopped(), max(1.0, deadline_s - now_s())):
             log.warning(
                 "%s: the store did not confirm the stop, so the node is still a member and holds"
@@ -308,45 +410,74 @@ class Node(OldNode):
 
         See `operating` and `is_active` for what this node may do.
         """
+        self._follow_fork()
+        self._note_poll(self._config.installed)
         record = self._started and self._started.core.membership.newest_record
         return str(record.acting) if record and record.acting else None
 
     @property
     def operating(self) -> str | None:
-        """Version that this node behaves as; None while it is suspended."""
+        """Version that this node behaves as; None while it is suspended, or knows none."""
+        self._note_poll(self._config.installed)
         behaviour = self._behaviour()
-        return str(behaviour.version) if behaviour else None
+        return str(behaviour.version) if behaviour and behaviour is not UNKNOWN else None
 
     def _behaviour(self) -> Behaviour | None:
+        self._follow_fork()
         if self._started is None:
             return None
-        membership, clock = self._started.core.membership, self._started.ports.clock
-        if self.settings.lease_s and clock.now_s() >= membership.lease.deadline_s:
-            return None  # R6: the clock decides, not a timer
-        if membership.operating is None:
-            return None
-        return Behaviour(membership.operating, membership.provisional)
+        now_s = self._started.ports.clock.now_s() if self.settings.lease_s else 0.0
+        return serving_behaviour(self._started.core.membership, now_s)  # R6: the clock decides
 
-    def is_active(self, version: str, *, provisional: bool = False) -> bool:
+    def _note_poll(self, wanted: Version) -> None:
+        """Tell the startup if the application asks for a version that waits for this startup."""
+        if self._startup is None or self._startup.is_over or self._started is None:
+            return
+        operating = self._started.core.membership.operating
+        if operating is not None and operating < wanted <= self._config.installed:
+            self._startup.note_poll()
+
+    def is_active(
+        self, version: str, *, provisional: bool = False, fallback: bool | None = None
+    ) -> bool:
         """Check whether this node may write and send what `version` introduced.
 
-        The answer does not change during a guarded operation: see `guard`.
+        The answer does not change during a guarded operation: see `guard`. A suspended node keeps
+        its last answer.
 
         Args:
             version: the release that introduced it.
             provisional: whether it leaves nothing behind, so that it may also be used during the
                 probation of a rollout, and taken back.
+            fallback: The answer of an ephemeral node that has started while the store is down, and
+                does not know the acting version yet.
 
         Raises:
             VersionError: the version cannot be read.
+            UnavailableError: the answer is not known, and there is no fallback.
         """
         wanted = self._parse(version)
         behaviour = self._application.guards.current or self._behaviour()
         self._warn_if_elsewhere()
-        if behaviour is None:
-            return False
+        self._note_poll(wanted)
+        if behaviour is None and self._started is not None:
+            behaviour = last_behaviour(self._started.core.membership)
+        if behaviour is None or behaviour is UNKNOWN:
+            return self.settings.ephemeral and self._answer_unknown(wanted, fallback)
         newest = behaviour.provisional if provisional else None
         return (newest or behaviour.version) >= wanted
+
+    def _answer_unknown(self, wanted: Version, fallback: bool | None) -> bool:
+        """Answer a gate without knowing the acting version; the release itself bounds that."""
+        if wanted <= self._config.lowest or wanted > self._config.installed:
+            return wanted <= self._config.lowest
+        if fallback is not None:
+            return fallback
+        raise UnavailableError(
+            f"this node has not joined its cluster yet, so it does not know whether {wanted} is"
+            " active",
+            hint=f"start it and its store, or write is_active({wanted.text!r}, fallback=False)",
+        )
 
     def _warn_if_elsewhere(self) -> None:
         """Log once that the node does not know the cluster, for example in a WSGI server."""
@@ -378,9 +509,37 @@ class Node(OldNode):
         Args:
             name: of the operation, for operators, if it lasts so long that it delays an upgrade.
 
+        Yields:
+            The version; "" if an ephemeral node serves without knowing it yet.
+
         Raises:
-            SuspendedError: the node may not operate now.
+            SuspendedError: the node may not operate now. If its process was frozen for longer than
+                its lease, it first waits a moment to be admitted again.
         """
+        if self._must_wait_for_return():
+            await self._inside(self._parts.conditions.wait_returned())
+        with self._guarded(name) as version:
+            yield version
+
+    @contextmanager
+    def guard_sync(self, name: str = "") -> Iterator[str]:
+        """Mark an operation in synchronous code, with `with` or as a decorator; see `guard`."""
+        if self._must_wait_for_return() and running_loop() is not self._parts.loop:
+            returned = self._parts.conditions.wait_returned()
+            asyncio.run_coroutine_threadsafe(returned, self._parts.loop).result()
+        with self._guarded(name) as version:
+            yield version
+
+    def _must_wait_for_return(self) -> bool:
+        self._follow_fork()
+        parts = self._started
+        if parts is None or not self._is_running or not parts.conditions.may_be_returning:
+            return False
+        is_alive = parts.process == os.getpid() and parts.loop.is_running()
+        return is_alive and self._application.guards.current is None
+
+    @contextmanager
+    def _guarded(self, name: str) -> Iterator[str]:
         outer = self._application.guards.current
         if outer is not None:
             with self._application.guards.running(outer, name):
@@ -423,6 +582,7 @@ class Node(OldNode):
 
     @property
     def _parts(self) -> _Started:
+        self._follow_fork()
         if self._started is None:
             raise UnavailableError(
                 f"node {self.settings.name!r} was not started", hint="await node.start() first"
@@ -450,14 +610,15 @@ class Node(OldNode):
     # --- waiting ----------------------------------------------------------------------------------
 
     async def wait_operating(self, *, patient: bool = False) -> None:
-        """Wait until this node operates.
+        """Wait until this node operates, or may serve although its store is down.
 
         Args:
             patient: keep waiting while the installed version is older than the acting version.
 
         Raises:
             RefusedError: the cluster does not admit the node; the hint says what to change.
-            UnavailableError: the store was unreachable for `start_timeout_s`.
+            UnavailableError: the store was unreachable for `start_timeout_s`, or has restarted and
+                waits for a member that does not answer.
             ConfigError: the store rejects the credentials.
         """
         timeout_s = self.settings.start_timeout_s or None
@@ -475,7 +636,7 @@ class Node(OldNode):
         def is_settled(record: ClusterRecord) -> bool:
             return record.acting is not None and record.acting >= wanted and record.is_settled
 
-        await self._inside(self._parts.conditions.wait_record(is_settled, timeout_s))
+        await self._wait_record(is_settled, timeout_s)
 
     async def wait_migrated(self, version: str, timeout_s: float | None = None) -> None:
         """Wait until all shared data is in the format of `version` or a newer one.
@@ -488,7 +649,15 @@ class Node(OldNode):
         def is_migrated(record: ClusterRecord) -> bool:
             return record.data is not None and record.data >= wanted
 
-        await self._inside(self._parts.conditions.wait_record(is_migrated, timeout_s))
+        await self._wait_record(is_migrated, timeout_s)
+
+    async def _wait_record(
+        self, reached: Callable[[ClusterRecord], bool], timeout_s: float | None
+    ) -> None:
+        record = self._parts.core.membership.record
+        if record is None or not reached(record):
+            self.startup_done()  # or the startup would wait for itself
+        await self._inside(self._parts.conditions.wait_record(reached, timeout_s))
 
     async def wait_ended(self) -> BaseException:
         """Wait until the node has failed or was excluded, and return the error."""
@@ -512,7 +681,12 @@ class Node(OldNode):
             check_name("collection", name)
             latency = self._application.latency
             access = Access(
-                self._call_store, self._current_writer, latency, self._parse, self._keeps_types
+                self._call_store,
+                self._current_writer,
+                latency,
+                self._parse,
+                self._keeps_types,
+                self._catch_up,
             )
             collections[name] = Collection(name, access)
         collections[name].formats.is_plain |= plain
@@ -520,6 +694,12 @@ class Node(OldNode):
 
     async def _call_store(self, request: Request) -> Reply:
         return await self._inside(self._parts.ports.store.call(request))
+
+    async def _catch_up(self, refused: Origin | None, reason: str) -> bool:
+        parts = self._parts
+        if not self._is_running:
+            return False
+        return await self._inside(parts.conditions.wait_writable(refused, reason))
 
     def _keeps_types(self) -> bool:
         record = self._started.core.membership.record if self._started is not None else None
@@ -711,7 +891,8 @@ class Node(OldNode):
 
 
 def _config(settings: Settings, scheme: Scheme) -> NodeConfig:
-    installed, lowest = scheme.parse_supported(settings.installed, settings.lowest_supported)
+    installed, lowest = supported(scheme, settings.installed, settings.lowest_supported)
+    linger_s = (settings.lease_s or _LINGER_S) if isinstance(settings, WorkerSettings) else 0.0
     return NodeConfig(
         id=settings.name,
         installed=installed,
@@ -722,8 +903,20 @@ def _config(settings: Settings, scheme: Scheme) -> NodeConfig:
         lease_margin_s=settings.guard_max_s,
         address=settings.address,
         zone=settings.zone,
-        labels=dict(settings.labels),
+        labels=settings.shown_labels,
         bootstrap_expect=settings.bootstrap_expect,
         partitions=settings.partitions,
         quarantine_s=settings.quarantine_s,
+        bake_ms=round(settings.bake_s * 1000),
+        linger_ms=round(linger_s * 1000),
+        ephemeral=settings.ephemeral,
+        observes=settings.observer,
+    )
+
+
+def _generated_name(prefix: str) -> str:
+    """Return a name that no other process has, and by which operators can find the container."""
+    host = re.sub(r"[^A-Za-z0-9.-]", "", socket.gethostname()).lstrip(".-")
+    return (
+        f"{(prefix or host or 'node').encode()[:63].decode(errors='ignore')}-{secrets.token_hex(4)}"
     )

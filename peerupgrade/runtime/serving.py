@@ -44,7 +44,8 @@ class Listening:
             ConfigError: their file cannot be used; nothing has changed.
         """
         self.tokens[:] = read_access(settings, self.tokens[:1])
-        _publish(settings, self.url, self.tokens)
+        if not settings.ephemeral:
+            _publish(settings, self.url, self.tokens)
 
 
 def read_access(settings: Settings, generated: list[Token] | None = None) -> list[Token]:
@@ -93,7 +94,8 @@ async def serve(settings: Settings, view: NodeView, stack: AsyncExitStack) -> Li
     server = HttpServer(view, settings.listen, tokens, read_certificate(settings))
     url = await server.start()
     stack.push_async_callback(server.stop)
-    await stack.enter_async_context(_published(settings, url, tokens))
+    if not settings.ephemeral:  # it writes no file
+        await stack.enter_async_context(_published(settings, url, tokens))
     host, _ = split_address(settings.listen)
     parts = urlsplit(url)
     public = f"{parts.scheme}://{socket.getfqdn()}:{parts.port}"

@@ -8,6 +8,7 @@ from typing import Any
 
 from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible
+from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import Settings
 from peerupgrade.texts import entries, plain, read_file
@@ -19,11 +20,13 @@ def read_scheme(settings: Mapping[str, Any]) -> Scheme:
     """Make the version scheme that settings name, and read its list.
 
     Args:
-        settings: `version_scheme` and `version_list`, if they are given.
+        settings: `changes`, `version_scheme` and `version_list`, if they are given.
 
     Raises:
         ConfigError: the scheme is unknown, or its list cannot be read.
     """
+    if "changes" in settings:
+        return Scheme(LIST, tuple(settings["changes"]), are_changes=True)
     name, path = settings.get("version_scheme", "pep440"), settings.get("version_list", "")
     listed = _listed(path) if name == LIST else ()
     try:
@@ -43,6 +46,18 @@ def _listed(path: str) -> tuple[str, ...]:
     return tuple(plain(line.partition("#")[0]) for _, line in lines)
 
 
+def supported(scheme: Scheme, installed: str, lowest: str) -> tuple[Version, Version]:
+    """Return the installed and the lowest supported version; `changes` imply both.
+
+    Raises:
+        VersionError: one of them is invalid, or the lowest is above the installed one.
+    """
+    if scheme.are_changes:
+        oldest, newest = scheme.ends
+        installed, lowest = installed or newest, oldest if lowest == "0" else lowest
+    return scheme.parse_supported(installed, lowest)
+
+
 class VersionReader:
     """Reads the versions of one node.
 
@@ -54,10 +69,12 @@ class VersionReader:
     """
 
     def __init__(self, settings: Settings) -> None:
-        self._settings = {
+        self._settings: dict[str, Any] = {
             "version_scheme": settings.version_scheme,
             "version_list": settings.version_list,
         }
+        if settings.has_changes:
+            self._settings["changes"] = settings.changes
         self.scheme = self._read()
 
     def installed(self, installed: str, lowest: str) -> InstalledChanged:
@@ -74,7 +91,7 @@ class VersionReader:
                 hint="restore the earlier lines, and append new versions after them; or replace the"
                 " oldest ones by their number, such as 400-dropped",
             )
-        versions = scheme.parse_supported(installed, lowest)
+        versions = supported(scheme, installed, lowest)
         self.scheme = scheme
         return InstalledChanged(*versions, scheme.text)
 

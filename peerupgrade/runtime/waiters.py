@@ -31,7 +31,7 @@ class Waiters:
                 future.set_result(None)
 
 
-async def finishes_within(work: Awaitable[None], timeout_s: float) -> bool:
+async def finishes_within(work: Awaitable[None], timeout_s: float | None) -> bool:
     """Wait for work to finish; return False and cancel it if it takes longer."""
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):  # `wait_for` can ignore that it was cancelled

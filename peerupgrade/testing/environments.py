@@ -159,10 +159,10 @@ class InstalledCluster:
         for process in processes.values():
             process.begin(seed, self.store, shared)
 
-    async def start(self, name: str, installed: str, release: Installed) -> None:
+    async def start(self, name: str, installed: str, release: Installed, **settings: Any) -> None:
         """Start a node and wait until it operates."""
         home = self._homes[name] = self._processes[release]
-        await self._call(home, "", "start", name, installed, self._disks.get(name))
+        await self._call(home, "", "start", name, installed, self._disks.get(name), **settings)
         self.programs[name] = _Program(partial(self._call, home, name))
 
     async def stop(self, name: str) -> None:

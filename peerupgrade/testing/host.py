@@ -136,10 +136,14 @@ class _Host:
 
     # --- called by name ---------------------------------------------------------------------------
 
-    async def start(self, name: str, installed: str, disk: PersistedState | None) -> None:
+    async def start(
+        self, name: str, installed: str, disk: PersistedState | None, **settings: Any
+    ) -> None:
         """Start a node with the disk that it had in another process."""
         self._cluster.disks[name] = MemoryDisk(disk)
-        await self._cluster.start(name, installed, lambda node: self._release(node, self._shared))
+        await self._cluster.start(
+            name, installed, lambda node: self._release(node, self._shared), **settings
+        )
 
     async def stop(self, name: str) -> PersistedState:
         """Stop a node, and return its disk."""

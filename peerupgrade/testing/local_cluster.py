@@ -60,13 +60,13 @@ class Cluster:
     # --- nodes ------------------------------------------------------------------------------------
 
     async def start(
-        self, name: str, installed: str, release: Release | None = None, **settings: Any
+        self, name: str, installed: str = "", release: Release | None = None, **settings: Any
     ) -> Node:
         """Start a node and wait until it operates.
 
         Args:
             name: of the node; one that has run before continues with its disk.
-            installed: installed version.
+            installed: installed version; with the setting `changes`, "" is the last one.
             release: the program.
             settings: further settings of the node.
 
@@ -78,7 +78,7 @@ class Cluster:
             raise ConfigError(f"node {name!r} runs already", hint="stop or crash it first")
         given: dict[str, Any] = {
             "quarantine_s": 0,
-            "on_stop": "stay",
+            "on_stop": "leave" if settings.get("ephemeral") or settings.get("observer") else "stay",
             "conversion_pace": "full",
             "lock_ttl_s": 30,  # fewer heartbeats, so an hour passes quickly
             **settings,
@@ -88,6 +88,7 @@ class Cluster:
         await node.start()
         self.nodes[name], self.programs[name] = node, program
         self._started[name] = (release, settings)
+        self._connections[name] = self._connections[node.settings.name]  # it may be generated
         await node.wait_operating()
         return node
 

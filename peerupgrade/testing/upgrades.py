@@ -28,7 +28,6 @@ from peerupgrade.testing.virtual_time import VirtualTimeLoop
 SharedRelease: TypeAlias = Callable[[Any, dict[str, Any]], Any] | Installed
 Operation: TypeAlias = Callable[[Any, dict[str, Any], Random], Awaitable[None]]
 
-_OLD, _NEW = "1.0", "2.0"
 _REPLAYS_MAX = 200
 # A program that follows the rules meets these during an upgrade, and repeats the operation.
 _ORDINARY = (ConflictError, StaleVersionError, SuspendedError, UnavailableError)
@@ -59,7 +58,7 @@ class _Move:
         return self.kind.format(node=self.node)
 
 
-def rolling(
+def rolling(  # noqa: PLR0913 - all are keywords
     *,
     old: SharedRelease,
     new: SharedRelease,
@@ -68,6 +67,7 @@ def rolling(
     first_seed: int = 0,
     moves: int = 30,
     downgrades: bool = False,
+    changes: Sequence[str] = (),
 ) -> Callable[[Operation], Callable[[], None]]:
     """Decorator: run an operation again and again while a cluster is upgraded.
 
@@ -91,6 +91,8 @@ def rolling(
         moves: events of each upgrade.
         downgrades: halfway, the upgrade is completed, and an operator tries to lower the acting
             version again and to put the old release back.
+        changes: The setting of the new release. The old one lacks the last change. Without it, the
+            releases are 1.0 and 2.0.
 
     Returns:
         A test without parameters. A failure has notes: its seed, and the shortest story that still
@@ -106,7 +108,8 @@ def rolling(
 
                 for seed in range(first_seed, first_seed + seeds):
                     drawn = _draw(Random(seed), nodes, moves, downgrades)
-                    play = partial(_run, operation, (old, new), nodes, partial(make_cluster, seed))
+                    make = partial(make_cluster, seed)
+                    play = partial(_run, operation, (old, new), tuple(changes), nodes, make)
                     error = play(drawn)
                     if error is not None:
                         raise _shortest_error(play, drawn, error, seed)
@@ -128,6 +131,7 @@ def _draw(rng: Random, nodes: int, moves: int, downgrades: bool) -> list[_Move]:
 def _run(
     operation: Operation,
     releases: tuple[SharedRelease, SharedRelease],
+    changes: tuple[str, ...],
     nodes: int,
     make_cluster: Callable[[dict[str, Any]], Cluster | InstalledCluster],
     moves: Sequence[_Move],
@@ -136,7 +140,7 @@ def _run(
 
     async def play() -> Exception | None:
         shared: dict[str, Any] = {}
-        upgrade = _Upgrade(make_cluster(shared), operation, releases, shared)
+        upgrade = _Upgrade(make_cluster(shared), operation, releases, changes, shared)
         try:
             await upgrade.play(nodes, moves)
         except Exception as error:  # noqa: BLE001 - it is the application's
@@ -155,6 +159,7 @@ class _Upgrade:
         cluster: Cluster | InstalledCluster,
         operation: Operation,
         releases: tuple[SharedRelease, SharedRelease],
+        changes: tuple[str, ...],
         shared: dict[str, Any],
     ) -> None:
         self.cluster: Any = cluster
@@ -164,13 +169,15 @@ class _Upgrade:
             one if isinstance(one, Installed) else lambda node, one=one: one(node, shared)
             for one in releases
         )
-        self._releases = {_OLD: old, _NEW: new}
+        self._old, self._new = ("0", *changes)[-2:] if changes else ("1.0", "2.0")
+        self._releases = {self._old: old, self._new: new}
+        self._changes = {self._old: changes[:-1], self._new: changes} if changes else {}
         self._installed: dict[str, str] = {}
 
     async def play(self, nodes: int, moves: Sequence[_Move]) -> None:
         names = [f"n{number}" for number in range(1, nodes + 1)]
         for name in names:
-            await self._start(name, _OLD)
+            await self._start(name, self._old)
         for move in moves:
             await self._do(move)
         if self.cluster.store.state.record.hold is not None:  # since a downgrade
@@ -182,10 +189,10 @@ class _Upgrade:
     async def _complete(self) -> None:
         """Install the new release everywhere, and wait until the upgrade is complete."""
         for name, installed in self._installed.items():
-            if installed == _OLD:
-                await self._install(name, _NEW)
+            if installed == self._old:
+                await self._install(name, self._new)
         waited_s = 0.0
-        while str(self.cluster.store.state.record.data) != _NEW:
+        while str(self.cluster.store.state.record.data) != self._new:
             if waited_s > _END_S:
                 steps = self.cluster.store.state.steps.values()
                 failures = "; ".join(step.failure for step in steps if step.failure)
@@ -198,10 +205,10 @@ class _Upgrade:
         match move.kind:
             case _Kind.OPERATE:
                 await self._operate(name, move.seed)
-            case _Kind.UPGRADE if installed == _OLD:
-                await self._install(name, _NEW)
-            case _Kind.PUT_BACK if installed == _NEW and self._acts_at(_OLD):
-                await self._install(name, _OLD)
+            case _Kind.UPGRADE if installed == self._old:
+                await self._install(name, self._new)
+            case _Kind.PUT_BACK if installed == self._new and self._acts_at(self._old):
+                await self._install(name, self._old)
             case _Kind.CRASH:
                 await self.cluster.crash(name)
                 await self._start(name, installed)
@@ -209,9 +216,9 @@ class _Upgrade:
                 await self.cluster.advance(seconds=Random(move.seed).random())
             case _Kind.COMPLETE:
                 await self._complete()
-            case _Kind.DOWNGRADE if self._acts_at(_NEW):
+            case _Kind.DOWNGRADE if self._acts_at(self._new):
                 with suppress(RefusedError):
-                    await self.cluster.downgrade(_OLD)
+                    await self.cluster.downgrade(self._old)
             case _:  # the node has this release already
                 pass
 
@@ -225,11 +232,12 @@ class _Upgrade:
             await self._start(name, version)
         except RefusedError:  # the cluster has risen in the meantime
             await self.cluster.crash(name)
-            await self._start(name, _NEW)
+            await self._start(name, self._new)
 
     async def _start(self, name: str, version: str) -> None:
         self._installed[name] = version
-        await self.cluster.start(name, version, self._releases[version])
+        more = {"changes": self._changes[version]} if self._changes else {}
+        await self.cluster.start(name, version, self._releases[version], **more)
 
     def _acts_at(self, version: str) -> bool:
         return str(self.cluster.store.state.record.acting) == version

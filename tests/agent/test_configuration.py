@@ -265,6 +265,19 @@ def test_the_reference_is_a_file_with_every_setting_at_its_default(run):
     assert {name: value or "" for name, value in settings.items()} == defaults
 
 
+# These contradict state_dir, run and version_list.
+OF_CONTAINERS = ("ephemeral", "observer", "changes")
+
+
+def test_an_ephemeral_agent_needs_no_name_and_runs_no_program(run, started, monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_CHANGES", "titles,cents")
+    assert run("node", "--ephemeral", "--store", "redis://127.0.0.1") == (0, "", "")
+    given = started[-1].settings
+    assert (given.installed, given.bake_s, given.lease_s, given.listen) == ("cents", 900, 30, "")
+    code, _, error = run("node", "--ephemeral", "--store", "redis://127.0.0.1", "--run", "true")
+    assert (code, "the agent as a sidecar" in error) == (2, True)
+
+
 # For settings that not every value of their type fits.
 VALUES = {
     "installed": "1.5",
@@ -305,6 +318,7 @@ def values(tmp_path):
         name: VALUES[name] if name in VALUES else samples[declared.plain]
         for name, declared in DECLARED.items()
         if not declared.instead_of and not declared.is_table  # see test_upgrade_checks
+        if name not in OF_CONTAINERS
     }
 
 
@@ -439,7 +453,7 @@ def test_a_url_without_a_password_is_not_warned_of(run, started):
     ("toml", "said"),
     [
         ('instaled = "1"', "unknown key 'instaled': did you mean 'installed'?"),
-        ("xyz = 1", "unknown key 'xyz': known keys: name, cluster"),
+        ("xyz = 1", "unknown key 'xyz': known keys: name, ephemeral"),
         (
             'bootstrap_expect = "3"',
             "bootstrap_expect in peerupgrade.toml is '3': give a whole",

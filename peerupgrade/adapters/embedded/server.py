@@ -46,6 +46,7 @@ _ROOM_BYTES = 1 << 16  # a disk with less is full
 # Per probe; short, because another program on the port may never answer.
 _PROBE_S = 0.5
 # A server with replicas may take 10 s to shut down, so that they can catch up.
+_STOPPED, _INTACT = "stopped-in-order", "intact"  # the first file becomes the second at a start
 _STOP_S = 12.0
 _LOG_TAIL_LINES = 10
 _LOG_PREFIX = re.compile(r"^\d+:[A-Z] .{10,30} [-*#.] ")
@@ -87,6 +88,11 @@ async def keep_running(
     finally:
         watching.cancel()
         await asyncio.wait((watching,))
+
+
+def is_intact(directory: Path) -> bool:
+    """True if the running server of a directory follows one that was stopped in order."""
+    return (directory / _INTACT).exists()
 
 
 class EmbeddedServer:
@@ -173,6 +179,9 @@ class EmbeddedServer:
             self._address = self._address or choose_address(
                 self._data_dir, tcp=self._tcp, port=self._port
             )
+            (self._data_dir / _INTACT).unlink(missing_ok=True)
+            with contextlib.suppress(FileNotFoundError):
+                (self._data_dir / _STOPPED).rename(self._data_dir / _INTACT)
             log_start = _size(self._log_path)
             self._process = self._spawn(self._binary)
             self._lock.name_server(self._process.pid)
@@ -202,6 +211,9 @@ class EmbeddedServer:
             if not await _ended(process, _STOP_S):
                 process.kill()
                 await _ended(process, _STOP_S)
+            if process.returncode == 0 and self._persistent:
+                with contextlib.suppress(OSError):
+                    (self._data_dir / _STOPPED).touch()
         self._forget()
 
     def wait(self) -> None:

@@ -10,7 +10,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag
-from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll, visit
 from peerupgrade.cli.terminal.show import print_item, print_message
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.raising.acting import DecisionKind
@@ -83,7 +83,11 @@ async def start(
     """
     client = connect(target)
     requested = await client.start_downgrade(version=version, by=author(by), reason=reason)
-    if not wait:
+    caretaker = visit(target.store, target.cluster).caretaker() if target.store else None
+    if caretaker is not None:  # no node runs that could decide, so this command must stay
+        async with caretaker:
+            await is_lowered(client, requested.downgrades, settled=True)
+    if not wait and caretaker is None:
         message = f"the downgrade to {version} is requested; the master decides in a moment"
     elif await is_lowered(client, requested.downgrades, settled=True):
         message = f"all nodes operate at {version}, and the acting version is held"

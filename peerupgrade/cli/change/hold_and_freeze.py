@@ -1,4 +1,4 @@
-"""Holds and freezes: `hold`, `release`, `freeze add`, `freeze list`, `freeze remove`."""
+"""What holds the acting version: `hold`, `release`, `bake end`, and the commands of `freeze`."""
 
 from __future__ import annotations
 
@@ -65,6 +65,21 @@ async def release(*, reason: NotedReason = "", by: By = None, target: Target = D
     client = connect(target)
     await client.release(by=author(by), reason=reason)
     target.print_outcome(client, "the hold is released")
+
+
+@command("bake end", responds="end_bake")
+async def end_bake(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
+    """End the bake time, so that the next version becomes active now.
+
+    The previous release can no longer be deployed afterwards. `peerupgrade status` shows
+    how much of the time that the setting bake_s asks for is left.
+
+    Examples:
+        peerupgrade bake end --reason "the release is fine"
+    """
+    client = connect(target)
+    await client.end_bake(by=author(by), reason=reason)
+    target.print_outcome(client, "the bake time is over")
 
 
 @command("freeze add", responds="add_freeze")

@@ -27,7 +27,8 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
 
     Every node serves the page at `/ui`. It shows nodes, rollout, shared data and history
     as they change, and can do what the commands do. This command opens it with the
-    node's token, which changes need.
+    node's token, which changes need. With --store, the command itself serves the page,
+    until it is interrupted.
 
     Examples:
         peerupgrade ui
@@ -37,7 +38,11 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
     await client.live()  # says what is wrong better than a browser does
     # Other users can read the arguments of a browser, so the token reaches it by a private file.
     file = write_private_file("ui.html", _REDIRECT.format(url=client.url, token=client.token))
-    if await asyncio.to_thread(webbrowser.open, file.as_uri()):
+    is_open = await asyncio.to_thread(webbrowser.open, file.as_uri())
+    if target.store:
+        print_message(f"serving {client.url}/ui until Ctrl-C; {file} opens it with the token")
+        await asyncio.Event().wait()
+    if is_open:
         print_message(f"{client.url}/ui is open in your browser")
         return ExitCode.OK
     print_message(

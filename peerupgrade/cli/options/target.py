@@ -5,7 +5,8 @@ Annotations are not postponed here, because cyclopts would resolve them in the m
 
 import asyncio
 from dataclasses import dataclass
-from typing import Annotated, Literal, TypeAlias
+from functools import cache
+from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
 import msgspec
 from cyclopts import Group, Parameter
@@ -18,6 +19,9 @@ from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
 from peerupgrade.texts import variable
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.visitor import Visitor
 
 _POLL_S = 0.5
 _SESSION_HINT = "If it runs in a login session, set XDG_RUNTIME_DIR as it is there"
@@ -64,6 +68,12 @@ class AskedNode:
         ),
     ] = ""
     node: Annotated[str, Parameter(show_default=False, group=_NODE, help="Name of the node.")] = ""
+    store: Annotated[
+        str,
+        Parameter(
+            show_default=False, group=_NODE, help="URL of the store, to ask in place of a node."
+        ),
+    ] = ""
 
 
 @Parameter(name="*")
@@ -122,6 +132,14 @@ def choose(target: AskedNode) -> ChosenNode:
         NotFoundError: no running node matches.
         ConfigError: nodes of several clusters match.
     """
+    if target.store:
+        if target.server or target.node:
+            raise ConfigError(
+                "--store is given together with a node to ask",
+                hint="remove --store; or --node, --server and PEERUPGRADE_SERVER",
+            )
+        visitor = visit(target.store, target.cluster)
+        return ChosenNode(visitor.client(), visitor.settings.cluster)
     token, server = variable("PEERUPGRADE_TOKEN"), target.server
     if not server:
         running = _match(find(), target)
@@ -131,6 +149,16 @@ def choose(target: AskedNode) -> ChosenNode:
             if running.url == server:
                 return ChosenNode(_client(running), running.cluster)
     return ChosenNode(Client(server, token, client_certificate=own_certificate()))
+
+
+@cache
+def visit(store: str, cluster: str) -> "Visitor":
+    """Start the node of this process that answers for a store; it ends with the process."""
+    from peerupgrade.runtime.visitor import Visitor  # other commands need not load the runtime
+
+    visitor = Visitor(store, cluster or "default")
+    visitor.start_in_thread()
+    return visitor
 
 
 def _client(running: Running, token: str = "") -> Client:
@@ -147,7 +175,7 @@ def _match(running: list[Running], target: AskedNode) -> Running:
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
-            hint="start one with peerupgrade node, or give --server or PEERUPGRADE_SERVER."
+            hint="start one with peerupgrade node, or give --server, PEERUPGRADE_SERVER or --store."
             f" {_SESSION_HINT}",
         )
     matching = [

@@ -11,8 +11,9 @@ from peerupgrade.core.model.snapshot import Snapshot
 
 
 def needs_caretaker(state: Snapshot | View | None) -> bool:
-    """True while the cluster must be formed, its store verified, or a downgrade decided."""
+    """True while the cluster must be formed, its store verified, or a downgrade finished."""
     record = state.record if state is not None else None
     if state is None or record is None:
         return False
-    return not state.verified or record.acting is None or record.downgrade is not None
+    is_lowering = record.downgrade is not None or record.downgraded_from is not None
+    return not state.verified or record.acting is None or is_lowering

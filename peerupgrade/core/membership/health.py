@@ -69,7 +69,7 @@ class Probing(Struct, frozen=True):
 
 
 class Supervision(Struct, frozen=True):
-    """Settings for a program that the agent runs.
+    """Settings for a program that the agent runs, or for an application under a framework.
 
     Attributes:
         healthy_after_s: seconds that it must run to count as healthy.
@@ -232,6 +232,8 @@ class Prober:
         if self.exits:
             times = f" ({self.exits} times)" if self.exits > 1 else ""
             return HealthState.UNHEALTHY, f"it {self._last_exit}{times}"
+        if self.membership.config.has_own_program:
+            return HealthState.UNKNOWN, "its application has not finished its startup"
         return HealthState.UNKNOWN, "" if self._runs_since_s is None else "it has just been started"
 
     # --- checks -----------------------------------------------------------------------------------

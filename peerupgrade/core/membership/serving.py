@@ -54,8 +54,14 @@ def is_returning(membership: Membership, now: float) -> bool:
 
     An operation should wait for that, instead of failing or using an outdated version.
     """
-    is_undecided = membership.state in _UNCONFIRMED_STATES and membership.rule in _HARMLESS_RULES
-    return is_undecided and now < membership.lease.returns_until_s
+    is_undecided = membership.state in _UNCONFIRMED_STATES and not is_held_out(membership)
+    is_in_vain = membership.config.ephemeral and membership.store_failed_s is not None
+    return is_undecided and not is_in_vain and now < membership.lease.returns_until_s
+
+
+def is_held_out(membership: Membership) -> bool:
+    """True if the store has found something wrong with this node, such as its release."""
+    return membership.rule not in _HARMLESS_RULES
 
 
 def _chooses_availability(membership: Membership) -> bool:
@@ -68,4 +74,4 @@ def _chooses_availability(membership: Membership) -> bool:
         one for one in (stored, membership.record, membership.peer_record) if one and one.acting
     ]
     is_unfit = any(incompatibility(membership.config, record) for record in known[:1])
-    return membership.rule in _HARMLESS_RULES and not is_unfit  # mutant: R53
+    return not is_held_out(membership) and not is_unfit  # mutant: R53

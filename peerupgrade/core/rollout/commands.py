@@ -13,7 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.admission import decide_admission
-from peerupgrade.core.messages.requests import SetDowngrade, SetFreezes, SetRepartition, SetRollout
+from peerupgrade.core.messages.requests import (
+    SetBake,
+    SetDowngrade,
+    SetFreezes,
+    SetRepartition,
+    SetRollout,
+)
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.names import join_names, sort_naturally
@@ -24,6 +30,7 @@ from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.bake import EndBake, end_bake
 from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgrade
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
@@ -160,13 +167,14 @@ OperatorCommand: TypeAlias = (
     | _RolloutCommand
     | RequestDowngrade
     | ChangeFreezes
+    | EndBake
     | ChangePartitions
 )
 
 
 def apply_command(
     snapshot: Snapshot, command: OperatorCommand
-) -> SetRollout | SetDowngrade | SetFreezes | SetRepartition:
+) -> SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition:
     """Return the request to the store that carries out a command.
 
     Args:
@@ -181,6 +189,8 @@ def apply_command(
         return request_downgrade(snapshot, command)
     if isinstance(command, StartDowngrade):
         return start_downgrade(snapshot, command)
+    if isinstance(command, EndBake):
+        return end_bake(snapshot, command)
     if isinstance(command, ChangeFreezes):
         return change_freezes(snapshot, command)
     if isinstance(command, ChangePartitions):

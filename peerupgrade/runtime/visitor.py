@@ -1,0 +1,79 @@
+"""A node for commands that are given a store instead of a running node.
+
+It follows the cluster and serves the HTTP API on loopback, so every command works as it does with
+any other node. It is no member, so looking at a cluster changes nothing in it.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import Any
+
+from msgspec.structs import replace
+
+from peerupgrade.api.client import Client
+from peerupgrade.core.model.schemes import LIST, parse_scheme
+from peerupgrade.errors import NotFoundError, UnavailableError
+from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.waiters import finishes_within
+from peerupgrade.settings import Settings
+
+_HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is longer
+
+
+class Visitor(Node):
+    """A node that never joins. Start it with `start_in_thread`."""
+
+    def __init__(self, store: str, cluster: str) -> None:
+        token = secrets.token_hex(32)
+        settings = Settings(
+            name="command", cluster=cluster, installed="0", store=store, observer=True, token=token
+        )
+        super().__init__(settings)
+        self._config = replace(self._config, joins=False)
+
+    async def wait_operating(self, *, patient: bool = False) -> None:
+        """Wait until the cluster and its master are known.
+
+        Raises:
+            UnavailableError: the store does not answer.
+            NotFoundError: it does not have this cluster.
+        """
+        core, driver = self._parts.core, self._parts.driver
+        membership = core.membership
+        await self._waiters.until(
+            lambda: bool(membership.view or membership.store_failure or driver.failure)
+        )
+        if membership.view is None:
+            raise driver.failure or UnavailableError(membership.store_failure)
+        if membership.view.record is None:
+            raise NotFoundError(
+                f"the store has no cluster {self.settings.cluster!r}",
+                hint="give its name with --cluster, and check the URL",
+            )
+        self._versions.scheme = parse_scheme(membership.view.record.scheme)
+        heard = self._waiters.until(lambda: core.mastership.master_seen_s is not None)
+        await finishes_within(heard, _HEARTBEAT_S)
+
+    def client(self) -> Client:
+        """Return a client for this node's API."""
+        assert self._served is not None
+        return Client(self._served.url, self.settings.token)
+
+    def caretaker(self) -> Node | None:
+        """Return an observer that can decide a downgrade; None if the cluster has a master."""
+        status, scheme = self.status(), self.scheme
+        if status.since_heartbeat_s is not None or status.acting is None:
+            return None
+        versions: dict[str, Any] = (
+            {"changes": scheme.releases} if scheme.name == LIST else {"version_scheme": scheme.name}
+        )
+        settings = Settings(
+            name="command",
+            cluster=self.settings.cluster,
+            installed=str(status.acting),
+            store=self.settings.store,
+            observer=True,
+            **versions,
+        )
+        return Node(settings)
