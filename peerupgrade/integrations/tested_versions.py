@@ -18,7 +18,7 @@ from peerupgrade.errors import ConfigError
 # The oldest and the newest release of each package that the tests have passed with.
 TESTED = {
     "alembic": ("1.13", "1.20"),
-    "arq": ("0.25", "0.26"),
+    "arq": ("0.25", "0.28"),
     "faststream": ("0.7.0", "0.7.8"),
     "taskiq": ("0.11.7", "0.13"),
     "taskiq-redis": ("1.0", "1.2"),

@@ -6,13 +6,13 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 import pytest_asyncio
+import taskiq_redis
 from arq import Retry, Worker, create_pool, func
 from arq.connections import RedisSettings
 from arq.worker import get_kwargs
 from faststream.redis import ListSub, RedisBroker, StreamSub
 from redis.asyncio import Redis
 from taskiq.api import run_receiver_task
-from taskiq_redis import ListQueueBroker, RedisStreamBroker
 
 import peerupgrade
 from peerupgrade import Node, Settings
@@ -23,6 +23,7 @@ from peerupgrade.integrations.faststream import node_middleware, watch_queues
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.taskiq import NodeMiddleware
 from tests.support.guide import load
+from tests.support.packages import offered
 from tests.support.values import replace
 from tests.support.waiting import until
 
@@ -52,7 +53,7 @@ async def jobs(backlog):
 async def test_taskiq(store, tmp_path):
     node, backlog = make_node(store, tmp_path)
     # From "0", jobs are also received that were sent while the first worker was still starting.
-    broker = RedisStreamBroker(store, consumer_id="0")
+    broker = offered(taskiq_redis, "RedisStreamBroker")(store, consumer_id="0")
     broker.add_middlewares(NodeMiddleware(node, backlog))
     done = []
 
@@ -92,7 +93,9 @@ async def until_late_jobs_hold_the_upgrade(node, backlog, queue):
 async def test_a_late_taskiq_job_counts_while_its_queue_has_it(store, tmp_path, where):
     node, backlog = make_node(store, tmp_path)
     backlog._ttl_s = 0.1
-    broker = (ListQueueBroker if "list" in where else RedisStreamBroker)(store)
+    broker = offered(taskiq_redis, "ListQueueBroker" if "list" in where else "RedisStreamBroker")(
+        store
+    )
     broker.add_middlewares(NodeMiddleware(node, backlog))
     queue = "slow" if where == "list of its task" else "taskiq"
     work = broker.register_task(lambda: None, "work", queue_name=queue)

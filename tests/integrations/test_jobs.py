@@ -4,6 +4,7 @@ import asyncio
 from datetime import UTC, datetime, timedelta
 
 import pytest
+import taskiq
 from faststream.redis import TestRedisBroker
 from faststream.redis.annotations import RedisMessage
 from taskiq import (
@@ -11,14 +12,26 @@ from taskiq import (
     InMemoryBroker,
     ScheduleSource,
     SendTaskError,
-    SimpleRetryMiddleware,
-    SmartRetryMiddleware,
     TaskiqScheduler,
 )
 from taskiq.schedule_sources import LabelScheduleSource
 from taskiq_dependencies import Depends
 
 from peerupgrade.integrations.backlog import VERSION
+from tests.support.packages import offered
+
+
+@pytest.fixture(autouse=True)
+def complete_broker(monkeypatch):
+    """In the oldest supported taskiq, the in-memory broker cannot wait and starts no middleware."""
+
+    async def wait_all(broker):
+        await asyncio.gather(*broker._running_tasks)
+
+    if not hasattr(InMemoryBroker, "wait_all"):
+        monkeypatch.setattr(InMemoryBroker, "wait_all", wait_all, raising=False)
+        monkeypatch.setattr(InMemoryBroker, "startup", taskiq.AsyncBroker.startup)
+        monkeypatch.setattr(InMemoryBroker, "shutdown", taskiq.AsyncBroker.shutdown)
 
 
 async def test_a_job_is_made_for_the_version_of_the_workers(cluster, program):
@@ -94,10 +107,10 @@ async def test_a_job_that_is_put_back_is_still_waited_for(cluster, program):
         assert await jobs(app) == []
 
 
-@pytest.mark.parametrize("retry", [SimpleRetryMiddleware, SmartRetryMiddleware])
+@pytest.mark.parametrize("retry", ["SimpleRetryMiddleware", "SmartRetryMiddleware"])
 async def test_a_retry_is_still_a_job_of_its_old_version(cluster, program, retry):
     app = program("taskiq_app")
-    app.broker.add_middlewares(retry(default_retry_label=True))
+    app.broker.add_middlewares(offered(taskiq, retry)(default_retry_label=True))
     seen = []
 
     @app.broker.task
@@ -122,8 +135,8 @@ async def test_a_scheduled_job_is_waited_for(cluster, program, retried):
     app.backlog._ttl_s = 60
     source = Schedules()
     if retried:
-        retry = SmartRetryMiddleware(default_retry_label=True, schedule_source=source)
-        app.broker.add_middlewares(retry)
+        retry = offered(taskiq, "SmartRetryMiddleware")
+        app.broker.add_middlewares(retry(default_retry_label=True, schedule_source=source))
     sent = []
 
     @app.broker.task
@@ -154,7 +167,7 @@ async def test_a_repeated_schedule_is_waited_for_until_it_is_replaced(
 ):
     app, source = program("taskiq_app"), Schedules()
     app.backlog._ttl_s = 5
-    schedule = getattr(app.send_mail.kicker(), f"schedule_by_{next(iter(when))}")
+    schedule = offered(app.send_mail.kicker(), f"schedule_by_{next(iter(when))}")
     scheduler = TaskiqScheduler(app.broker, [source])
     async with app.node:
         await scheduler.startup()

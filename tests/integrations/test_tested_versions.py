@@ -5,6 +5,7 @@ from pathlib import Path
 
 import arq.constants
 import pytest
+import taskiq_redis
 from faststream.redis import RedisBroker
 from faststream.redis.subscriber.config import RedisSubscriberConfig
 from faststream.response import BatchPublishCommand, PublishType
@@ -12,7 +13,6 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 from taskiq import InMemoryBroker
 from taskiq.kicker import AsyncKicker
-from taskiq_redis import RedisStreamBroker
 
 from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.integrations import faststream
@@ -20,6 +20,7 @@ from peerupgrade.integrations.arq import NodeJobs
 from peerupgrade.integrations.backlog import Backlog
 from peerupgrade.integrations.taskiq import NodeMiddleware
 from peerupgrade.integrations.tested_versions import TESTED
+from tests.support.packages import offered
 
 
 @pytest.fixture
@@ -39,7 +40,7 @@ def test_taskiq(node, monkeypatch):
 
 
 def test_taskiq_redis(node):
-    broker = RedisStreamBroker("redis://127.0.0.1")
+    broker = offered(taskiq_redis, "RedisStreamBroker")("redis://127.0.0.1")
     del broker.consumer_group_name  # its stream would be read as a list
     with refusal("taskiq-redis", "consumer_group_name"):
         broker.add_middlewares(NodeMiddleware(node, Backlog(node)))

@@ -1,7 +1,9 @@
-"""Other releases of Python packages, for trials."""
+"""Other releases of Python packages, for trials and for scripts/floors."""
 
 import subprocess
 import sys
+
+import pytest
 
 
 def install(directory, *requirements):
@@ -9,3 +11,10 @@ def install(directory, *requirements):
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", directory]
     subprocess.run([*pip, *requirements], check=True)
     return str(directory)
+
+
+def offered(owner, name):
+    """Return a feature of a framework, or skip the test if the installed release is too old."""
+    if not hasattr(owner, name):
+        pytest.skip(f"the installed release has no {name} yet")
+    return getattr(owner, name)
