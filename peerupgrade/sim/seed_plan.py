@@ -6,6 +6,7 @@ That makes it possible to shrink a run that fails.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -32,6 +33,14 @@ _WRITES = 0.7  # share of worlds with shared data and hooks
 _PARTITIONS = (1, 1, 1, 2, 3, 5)
 _GOSSIP_S = (*(0.0,) * 9, 2.0, 2.0, 0.5)  # mostly none: gossip makes many events
 _ARMED = (6, 14)  # traps at crash points in each seed
+
+_PLATFORMS = (11, 9)  # seeds with this divisor and remainder run containers on a platform
+# A platform replaces and renames its containers itself, so there are no rollouts and no namesakes.
+_PLATFORM_FAULTS = re.compile(
+    "node (killed$|flaps|paused|joined|cut)|node's [ra]|crash point|clock |callback|codec"
+    "|program un|step before|messages|one node|pub/sub|store|replica|lock server|installed newer"
+    "|release skip|left and|master res|hold|excluded by|downgraded|older release"
+)
 
 START, UPGRADE = "node started", "node upgraded"
 
@@ -78,7 +87,13 @@ def draw_config(seed: int, nodes: int) -> WorldConfig:
     )
     prepares = frozenset(_draw_preparing(seed, nodes))
     config = replace(config, prepares=prepares)
+    if _is_platform(seed):
+        config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
     return config if writes else replace(config, before=(), migrations=())
+
+
+def _is_platform(seed: int) -> bool:
+    return seed % _PLATFORMS[0] == _PLATFORMS[1]
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
@@ -105,7 +120,10 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
         Happening(number, kind, at_s, rng.getrandbits(64), subject)
         for number, (kind, at_s, subject) in enumerate(drawn)
     ]
-    return plan + list(_draw_later_faults(seed, len(plan)))
+    plan += list(_draw_later_faults(seed, len(plan)))
+    if _is_platform(seed):
+        return [one for one in plan if not one.is_fault or _PLATFORM_FAULTS.match(one.kind)]
+    return plan
 
 
 def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
@@ -154,7 +172,8 @@ class Director:
 
     def _upgrade(self, name: str) -> bool:
         """Upgrade a machine, unless that has happened."""
-        machine = self.world.machines.get(name)
+        machines = self.world.machines.values()
+        machine = next((one for one in machines if one.place.partition("-")[0] == name), None)
         newer = self.world.config.first_version + 1
         if machine is None or machine.version >= newer:
             return False

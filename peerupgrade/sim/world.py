@@ -36,6 +36,7 @@ from peerupgrade.sim.story import of_effect, outcome
 
 _PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
 _INSTALLS = 0.85  # share of nodes that install in a rollout
+_OBSERVES = 0.3  # share of observers on a platform
 _PROBE_S = (0.001, 0.1)
 
 
@@ -66,11 +67,16 @@ class World(Kernel):
         drift = self.rng.uniform(0.999, 1.001)
         installs = self.rng.random() < _INSTALLS
         machine = Machine(name, version, has_program, name, drift=drift, installs=installs)
+        if self.config.bake_s:
+            machine.has_program = True
+            machine.observes = len(self.machines) >= _PROGRAMS_MIN and self.rng.random() < _OBSERVES
         self.machines[name] = machine
         return machine
 
     def start(self, machine: Machine) -> None:
         """Start the process with the installed version."""
+        if self.config.bake_s and machine.life:
+            self._replace_container(machine)
         machine.life += 1
         machine.backlog.clear()
         machine.placing = None
@@ -79,6 +85,7 @@ class World(Kernel):
         machine.paused_until_s = 0.0
         machine.watching = False
         installed, gossip_s = self.versions[machine.version], self.config.gossip_s
+        has_hooks = machine.has_program and not machine.observes
         config = NodeConfig(
             id=machine.name,
             installed=installed,
@@ -93,7 +100,10 @@ class World(Kernel):
             collections=(
                 {COLLECTION: formats(self, machine.version)} if machine.has_program else {}
             ),
-            steps=registered(self.config, installed) if machine.has_program else {},
+            steps=registered(self.config, installed) if has_hooks else {},
+            ephemeral=bool(self.config.bake_s),
+            bake_ms=round(self.config.bake_s * 1000),
+            observes=machine.observes,
             installs=machine.installs,
             restarts=machine.installs,
             takes_over=self.config.takes_over and not machine.has_program,
@@ -119,6 +129,13 @@ class World(Kernel):
             self.application.begin(machine)
         self.feed(machine, inputs.Start())
         self.network.subscribe(machine, members=False)
+
+    def _replace_container(self, machine: Machine) -> None:
+        """Give a machine a new name and an empty disk."""
+        machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.life}"
+        machine.disk = effects.PersistedState()
+        # A new dictionary, because the caller may be iterating over the machines.
+        self.machines = {one.name: one for one in self.machines.values()}
 
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Perform one effect of a node."""

@@ -26,6 +26,7 @@ from peerupgrade.sim.checks.judging import (
     check_operating,
     require,
 )
+from peerupgrade.sim.checks.platform_check import PlatformCheck
 from peerupgrade.sim.checks.record_check import RecordCheck, changes_records
 from peerupgrade.sim.checks.registrations import Registrations
 from peerupgrade.sim.checks.rollout_check import RolloutCheck
@@ -57,6 +58,7 @@ class Checker:
     holds: HoldCheck = field(init=False)
     hooks: HookCheck = field(init=False)
     rollouts: RolloutCheck = field(init=False)
+    platform: PlatformCheck = field(init=False)
     raises: int = 0
     epochs: dict[tuple[str, int], str] = field(default_factory=dict)
     commits: set[tuple[str, int, int]] = field(default_factory=set)
@@ -74,6 +76,7 @@ class Checker:
         self.holds = HoldCheck(self.coverage)
         self.hooks = HookCheck(self.coverage)
         self.rollouts = RolloutCheck(self.coverage)
+        self.platform = PlatformCheck(self.coverage, self.operated)
 
     @property
     def store_lost(self) -> bool:
@@ -116,6 +119,7 @@ class Checker:
             case _:
                 pass
         self.rollouts.observe(world, what)
+        self.platform.observe(world, what)
         if self._may_matter(what):
             self._check_moment(world)
 

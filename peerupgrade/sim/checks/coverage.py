@@ -111,6 +111,14 @@ INVARIANTS: Mapping[str, str] = {
     "S38 a failed switch is still owed": (
         "The cluster settles although the switch of an agent's program has not succeeded."
     ),
+    "S40 releases are baked": (
+        "A raise begins sooner than the bake time after an older release was a member."
+    ),
+    "S41 ephemeral programs fit": (
+        "An ephemeral node serves although it knows that its release is too old, or one of its"
+        " gates closes without a downgrade or a warning."
+    ),
+    "S42 observers raise nothing": "An observer raises the acting version.",
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

@@ -130,7 +130,7 @@ class Registrations:
 
         It suspends as soon as it learns.
         """
-        if world.config.lease_s:
+        if world.config.lease_s and not world.config.bake_s:  # no quarantine awaits ephemeral nodes
             return False
         registered = (node.id, node.start[1])
         if registered not in self.forgotten:

@@ -44,6 +44,7 @@ class WorldConfig:
         writes: whether programs have shared data. Only without it can the cluster downgrade.
         prepares: nodes with a prepare step.
         checks: judged after the upgrade of a node. A bad release measures 1, others 0.
+        bake_s: if it is not 0, a platform runs the nodes: all are ephemeral, and some observers.
         takes_over: whether agents start a new release beside the one that serves.
         lasting_switches: whether the switches of agents change something that outlives them.
     """
@@ -65,6 +66,7 @@ class WorldConfig:
     writes: bool = True
     prepares: frozenset[str] = frozenset()
     checks: tuple[Check, ...] = ()
+    bake_s: float = 0.0
     takes_over: bool = False
     lasting_switches: bool = False
 

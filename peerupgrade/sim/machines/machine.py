@@ -110,6 +110,7 @@ class Machine:
         older_unreported: older software was installed, and the store does not know it yet.
         unhealthy: the program's probes fail, whatever is installed.
         installs: the node installs in a rollout; otherwise an operator does.
+        observes: the node is an observer.
         install_ends: how far from the requested version the next installation ends; 0: nobody can
             read what it leaves. None: it installs what it should.
         spoiled: the version that was installed when an installation left something unreadable.
@@ -146,6 +147,7 @@ class Machine:
     older_unreported: bool = False
     unhealthy: bool = False
     installs: bool = True
+    observes: bool = False
     install_ends: int | None = None
     spoiled: int | None = None
     program: int = 0
