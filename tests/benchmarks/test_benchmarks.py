@@ -73,6 +73,15 @@ def test_cluster_benchmarks_run_at_a_small_size(tmp_path, capsys, name, options)
     assert "results are in" in capsys.readouterr().out
 
 
+@pytest.mark.trial
+def test_a_short_platform_meets_its_goals(tmp_path):
+    """Five deploys have every kind of deploy and every fault once."""
+    assert main(["platform", "--trials", "5", "--check", "--out", str(tmp_path)]) == 0
+    figures = json.loads((tmp_path / "figures.json").read_text())["figures"]
+    assert (figures["changes_activated"], figures["rollbacks"]) == (1, 2)
+    assert figures["failed_collection_requests_in_outage"] > 0, "the outage was real"
+
+
 @pytest.mark.asyncio
 async def test_a_foreign_store_is_left_clean(tmp_path):
     async with AsyncExitStack() as stack:
