@@ -403,10 +403,9 @@ class Settings:
 
     def _make_ephemeral(self) -> None:
         """Apply the defaults of an ephemeral node, and refuse what contradicts them."""
-        if self.state_dir or self.on_stop == "stay":
+        if self.on_stop == "stay":
             raise ConfigError(
-                "an ephemeral node never returns, but state_dir or on_stop = stay is given",
-                hint="remove that setting",
+                "on_stop is stay, but an ephemeral node never returns", hint="remove on_stop"
             )
         defaults: dict[str, object] = {
             "ephemeral": True,

@@ -265,7 +265,7 @@ def test_the_reference_is_a_file_with_every_setting_at_its_default(run):
     assert {name: value or "" for name, value in settings.items()} == defaults
 
 
-# These contradict state_dir, run and version_list.
+# These contradict on_stop, run and version_list.
 OF_CONTAINERS = ("ephemeral", "observer", "changes")
 
 

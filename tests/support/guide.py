@@ -6,6 +6,7 @@ from types import ModuleType
 from tests.guide.blocks import blocks
 
 _PAGES = (
+    "containers",
     "embedding",
     "shared-data",
     "testing",
