@@ -41,7 +41,7 @@ from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.reasons import cluster_reasons
+from peerupgrade.core.reasons import cluster_reasons, node_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
@@ -69,6 +69,12 @@ _STORE_TIMEOUT_S = 1.5
 _REPORT_INTERVAL_S = 1.0
 _COMMAND_ATTEMPTS = 10
 _HINTED_MAX = 5  # nodes
+# A node that becomes master, or starts again in its upgrade, opens further connections.
+_NEED_CONNECTIONS = (
+    rollout_reasons.handover.code,
+    rollout_reasons.turn_not_begun.code,
+    node_reasons.no_master.code,
+)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -138,7 +144,24 @@ class Operations:
             self._last_snapshot, self._last_snapshot_at_ms = snapshot, unix_ms()
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         shown = _with_record(self._last_snapshot, record)
-        return self._report(shown, failure, live, as_of_ms, self._store_now_ms())
+        report = self._report(shown, failure, live, as_of_ms, self._store_now_ms())
+        if failure is None and any(one.code in _NEED_CONNECTIONS for one in report.blockers):
+            failure = await self._refusal_of_new_connections()
+            if failure is not None:
+                return self._report(shown, failure, live, as_of_ms, self._store_now_ms())
+        return report
+
+    async def _refusal_of_new_connections(self) -> replies.Failed | None:
+        """Return why a store that serves its open connections takes no more, as at `maxclients`."""
+        if not self.links:
+            return None
+        try:
+            line = await self.links[0].connect(timeout_s=_STORE_TIMEOUT_S)
+        except PeerUpgradeError as error:
+            failure = replies.Failed.from_error(error)
+            return failure if failure.refused else None
+        await line.aclose()
+        return None
 
     def cached_report(self) -> ClusterReport:
         """Report without asking the store.
