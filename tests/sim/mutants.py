@@ -25,6 +25,7 @@ MUTANTS = [
         whole=True,
     ),
     Mutant("way back frozen", "a downgrade waits for the end of a freeze", "True"),
+    Mutant("refused pause", "a master repeats a refused commit at once", "(True, 0.0)"),
     Mutant("R44", "a restart forgets a switch that has not succeeded", "state"),
     Mutant("R44 back", "a program is not told that its failed switch was given up"),
     Mutant("R42", "a program goes on although the acting version has risen without it", "True"),

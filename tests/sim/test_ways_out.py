@@ -17,8 +17,10 @@ from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.store import decisions
 from tests.sim.rollouts import Rollouts, comes
 from tests.sim.scene import V
 
@@ -196,6 +198,25 @@ def test_a_healthy_rollout_never_asks_for_an_operator(kind, names):
     scene.judge = judge_and_look
     comes(scene, lambda: scene.exit_code() is not WAITS)
     assert (scene.exit_code(), asked) == (0, set())
+
+
+def test_a_master_whose_commit_is_refused_backs_off_and_says_why(monkeypatch):
+    """As when the store's copy of a rule disagrees with the master's."""
+    scene, rule, attempts = Rollouts(), decisions._violated_rule, []
+
+    def refuse_raises(tx, record, new):
+        if new.acting == record.acting:
+            return rule(tx, record, new)
+        attempts.append(tx.now_ms)
+        return Rule.HELD_BY_ROLLOUT
+
+    with monkeypatch.context() as patch:
+        patch.setattr(decisions, "_violated_rule", refuse_raises)
+        scene.run(30.0)
+        assert 5 < len(attempts) < 15
+        assert ("commit_refused", "") in scene.awaited()
+    assert scene.ended()
+    assert (scene.acting, scene.awaited()) == ("2.0", [])
 
 
 def test_the_version_does_not_rise_before_the_last_node_is_judged():

@@ -81,7 +81,7 @@ from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 from peerupgrade.wire import (
     RecordChange,
@@ -503,7 +503,12 @@ def _snapshot(
             for name, about, parked, skipped in zip(*[iter(collections)] * 4, strict=True)
         },
         steps={key: step_from_fields(_decode(text)) for key, text in _map(steps).items()},
+        refused_commit=_refused_commit(fields.get("_refused_commit", "")),
     )
+
+
+def _refused_commit(text: str) -> RefusedCommit | None:
+    return msgspec.convert(_decode(text), RefusedCommit, strict=False) if text else None
 
 
 def _collection(

@@ -19,13 +19,14 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.cluster_reasons import frozen, no_serving_member
+from peerupgrade.core.reasons.cluster_reasons import commit_refused, frozen, no_serving_member
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import contracted_early, program_unhealthy, suspended
 from peerupgrade.core.reasons.rollout_reasons import may_need_action, under_way
 from peerupgrade.core.rollout.members import unfinished_names
 
 _PASSES_WITHIN_MS = 10_000
+_REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated it by then
 
 
 def find_blockers(
@@ -84,11 +85,15 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
 
 
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
-    """Add members that are still drained, or whose database was contracted too early."""
+    """Add a refused commit, and members that are drained or whose database lacks something."""
     found, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)
         found += [contracted_early(record, member) for member in early]
+        refused = snapshot.refused_commit
+        is_current = refused is not None and refused.revision == record.revision
+        if refused is not None and is_current and snapshot.now_ms < refused.at_ms + _REPEATED_MS:
+            found.append(commit_refused(refused))
     return found
 
 

@@ -70,12 +70,14 @@ from peerupgrade.core.raising.decision_filter import (
     may_allow_decision,
     still_awaited,
 )
+from peerupgrade.core.reasons.cluster_reasons import refusal_text
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request, slots_after
 from peerupgrade.core.rollout.transitions import rollout_decision
 
 _RETRY_S = 0.2
 _PAUSE_S = 1.0  # after a failure, and between reads without a subscription
+_REFUSED_PAUSE_S_MAX = 5.0
 _REACHABILITY_POLL_S = 0.5
 _ANSWERED = (DecisionKind.FLOOR, DecisionKind.RAISED)  # by every member
 _ANSWERS_S = 0.1  # then the master decides although answers are missing
@@ -107,6 +109,7 @@ class Master:
     _subscribed: bool = False
     _pending: Request | None = None
     _calls: int = 0
+    _refusals: int = 0  # of commits, since the last one that succeeded
     _stale: bool = False  # whether the snapshot must be read again
     _awaited: frozenset[str] | None = None  # see `awaited_members`
     _not_before_s: float = 0.0
@@ -136,7 +139,7 @@ class Master:
         self.epoch, self._token, self._durable = epoch, token, durable
         self.fenced, self.must_hand_over = False, False
         self.snapshot, self._pending, self._subscribed = None, None, False
-        self.acknowledged = ()
+        self.acknowledged, self._refusals = (), 0
         self.hooks.begin()
         self.conversion, self.moving = ConversionWatch(), MoveWatch(self.full_pace)
         self._own_slots, self._slots_not_before_s = frozenset(), 0.0
@@ -247,6 +250,11 @@ class Master:
             return self._slot_replied(now, request, done=isinstance(reply, Done))
         if isinstance(request, Exclude) and isinstance(reply, Done | NotMember | Refused):
             return self._exclusion_replied(now, reply)
+        if isinstance(request, Commit) and isinstance(reply, Refused):
+            return self._commit_refused(now, request, reply.rule)
+        return self._other_reply(now, request, reply)
+
+    def _other_reply(self, now: float, request: Request, reply: Reply) -> list[Effect]:
         effects: list[Effect] = []
         match reply:
             case SnapshotRead(snapshot):
@@ -268,12 +276,22 @@ class Master:
                 if isinstance(request, Commit):
                     self._durable = False  # it may have been written, and may get lost
                 return [self.timers.set(Timer.DECIDE, now + _RETRY_S)]
-            case _:  # refused, conflict or unverified
+            case _:  # conflict or unverified
                 self._stale = self._stale or not self._has_caught_up(request, reply)
                 lost_race = isinstance(request, Commit) and not request.repair
                 if not lost_race:  # anything else could repeat itself endlessly
                     return [self.timers.set(Timer.DECIDE, now + _RETRY_S)]
         return effects + self.decide(now)
+
+    def _commit_refused(self, now: float, request: Commit, rule: str) -> list[Effect]:
+        """Read the store again, and wait longer each time: the same decision may follow."""
+        self._refusals += 1
+        pause_s = min(_REFUSED_PAUSE_S_MAX, _RETRY_S * 2 ** min(self._refusals - 1, 10))
+        self._stale, self._not_before_s = True, now + pause_s  # mutant: refused pause
+        effects: list[Effect] = [self.timers.set(Timer.DECIDE, now + pause_s)]
+        if self._refusals == 1:
+            effects.append(Emit(EventName.COMMIT_REFUSED, refusal_text(request.kind, rule)))
+        return effects
 
     def _has_caught_up(self, request: Request, reply: Reply) -> bool:
         """True if a commit has met changes of members that have reached the copy since.
@@ -354,7 +372,7 @@ class Master:
     def _committed(
         self, now: float, request: Commit, record: ClusterRecord | None, durable: bool
     ) -> list[Effect]:
-        self._durable = durable
+        self._durable, self._refusals = durable, 0
         if durable:
             self.conversion.commit_is_durable()
         else:

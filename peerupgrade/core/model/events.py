@@ -31,6 +31,10 @@ class EventName(Described):
     MASTER = "master", "This node has become master."
     LOST_MASTERSHIP = "lost mastership", "This node is no longer master."
     COMMITTED = "committed", "This node, as master, has changed the cluster record."
+    COMMIT_REFUSED = (
+        "commit refused",
+        "The store has refused a decision of this master, which tries again after a pause.",
+    )
     STEP_FAILED = "step failed", "A `before` hook or migration of the program has failed."
     PARTITIONS_CHANGED = (
         "partitions changed",

@@ -21,6 +21,21 @@ _Answer = TypeVar("_Answer")
 _Details = TypeVarTuple("_Details")
 
 
+class RefusedCommit(Struct, frozen=True):
+    """The latest decision that the store has refused by one of its rules.
+
+    Attributes:
+        revision: of the record that the decision was made from.
+        since_ms, at_ms: the first and the latest refusal at that revision, by the store's clock.
+    """
+
+    kind: str
+    rule: str
+    revision: int
+    since_ms: int
+    at_ms: int
+
+
 class Snapshot(Struct, frozen=True, dict=True):
     """The state of the store at one moment, from which decisions are made."""
 
@@ -40,6 +55,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     # While records are moved to a new layout: the parts of collections in the old one, and how many
     # records each still has. None: nothing is moved, or a partition of the old layout is silent.
     unmoved: Mapping[str, int] | None = None
+    refused_commit: RefusedCommit | None = None
 
     @cached_property
     def kept(self) -> dict[object, Any]:

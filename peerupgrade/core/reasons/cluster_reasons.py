@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.record import Bake, ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.rules import rule_text
+from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
@@ -101,4 +102,22 @@ def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
         snapshot.unverified_since_ms,
         "the store restarted, failed over or was wiped, and may have lost writes",
         f"wait {wait_s} s: the members compare it with their persisted state",
+    )
+
+
+def refusal_text(kind: str, rule: str) -> str:
+    """Say that the store has refused a decision of the master."""
+    return f"the store refuses the master's decision {kind!r} by its rule {rule}: {rule_text(rule)}"
+
+
+@reason("Remove what the rule names, and report this bug.", Trait.PASSING)
+def commit_refused(refused: RefusedCommit) -> Blocker:
+    """The store refuses what the master has decided."""
+    return Blocker(
+        commit_refused.code,
+        "",
+        refused.since_ms,
+        refusal_text(refused.kind, refused.rule),
+        "remove what the rule names, or let another node decide: peerupgrade master resign; then"
+        " report this bug",
     )

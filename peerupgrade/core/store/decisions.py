@@ -28,6 +28,7 @@ from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.snapshot import RefusedCommit
 from peerupgrade.core.store.state import Transaction
 
 _DRAWN_GAPS = 1000  # between epochs that two servers may assign at the same time
@@ -125,6 +126,11 @@ def commit(tx: Transaction, request: Commit) -> Reply:
     new = request.record
     rule = _violated_rule(tx, record, new)
     if rule:
+        last = state.refused_commit
+        since_ms = last.since_ms if last and last.revision == record.revision else tx.now_ms
+        state.refused_commit = RefusedCommit(
+            request.kind, rule, record.revision, since_ms, tx.now_ms
+        )
         return Refused(rule, tx.view)
     revision = record.revision + 1
     verification = state.quarantine_until_ms if request.repair else record.verification

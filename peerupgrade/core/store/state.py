@@ -30,7 +30,7 @@ from peerupgrade.core.model.member import (
 )
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import latest_scheme
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 
 _NUMBER_GAP = 1000
 
@@ -176,6 +176,7 @@ class StoreState:
     collections: dict[str, CollectionState] = field(default_factory=dict)
     steps: dict[str, StepState] = field(default_factory=dict)  # by `StepState.key`
     writers: dict[str, KnownWriter] | None = None
+    refused_commit: RefusedCommit | None = None
 
     def incarnation_of(self, node_id: str) -> int:
         """Return the incarnation of a node that may write; 0: none."""
@@ -366,6 +367,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         slots=dict(state.slots),
         collections={name: collection.view() for name, collection in state.collections.items()},
         steps=dict(state.steps),
+        refused_commit=state.refused_commit,
     )
 
 

@@ -25,6 +25,19 @@ if request.revision ~= record.revision
   return reply('conflict') -- R2
 end
 
+-- A master and the store should never disagree about a rule. If they do, every node can show it.
+local function forbidden(rule)
+  local last = own._refused_commit and cjson.decode(own._refused_commit) or {}
+  put({_refused_commit = cjson.encode({
+    kind = request.kind,
+    rule = rule,
+    revision = record.revision,
+    since_ms = last.revision == record.revision and last.since_ms or text(now_ms),
+    at_ms = text(now_ms),
+  })})
+  return refused(rule)
+end
+
 local function asked_in(of)
   return (of.downgrade or '') ~= '' and cjson.decode(of.downgrade) or {}
 end
@@ -54,17 +67,17 @@ end
 
 local is_lower = not is_downgrade and new.acting_key < record.acting_key
 if tonumber(new.downgrades) < times or is_lower then
-  return refused('acting_lower') -- R3
+  return forbidden('acting_lower') -- R3
 end
 if tonumber(new.level) < tonumber(record.level) then
-  return refused('level_lower') -- R36
+  return forbidden('level_lower') -- R36
 end
 if is_downgrade and not is_requested() then
-  return refused('no_downgrade')
+  return forbidden('no_downgrade')
 end
 local moves = new.acting_key ~= record.acting_key
 if moves and not is_downgrade and record.acting ~= '' and record.hold ~= '' then
-  return refused('held') -- R22
+  return forbidden('held') -- R22
 end
 -- The same rule as `holds_raise` in core/model/rollout.py, together with `awaits_probation`.
 local function is_held_by_rollout()
@@ -85,11 +98,11 @@ local function is_held_by_rollout()
     or ((rollout.strategy.bake_ms > 0 or has_probation) and not rollout.on_probation)
 end
 if moves and not is_downgrade and is_held_by_rollout() then
-  return refused('held_by_rollout')
+  return forbidden('held_by_rollout')
 end
 local begins = is_downgrade and asked or asked_in(new)
 if begins.formats_enforced and has_others_than(begins.formats) then
-  return refused('newer_records')
+  return forbidden('newer_records')
 end
 new.revision = text(record.revision + 1)
 new.epoch = record.epoch
