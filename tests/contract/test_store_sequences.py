@@ -1,6 +1,8 @@
 """Any sequence of requests: every store answers as `core.store` says."""
 
 import asyncio
+import itertools
+from typing import get_type_hints
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -24,13 +26,14 @@ from peerupgrade.core.messages.requests import (
     SlotOutcome,
     TakeSlot,
 )
-from peerupgrade.core.model.member import Health, HealthState, Member, MembershipState
-from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import TurnProgress
-from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
+from peerupgrade.core.model.holds import Freeze, Hold
+from peerupgrade.core.model.member import Health, Member, MembershipState
+from peerupgrade.core.model.record import ClusterRecord, Downgrade
+from peerupgrade.core.model.rollout import Rollout, TurnProgress
+from peerupgrade.core.model.rollout_options import Strategy
+from tests.contract.drawn import fields_of, values_of
 from tests.contract.stage import (
     DOWNGRADE,
-    FREEZE,
     HOUR_MS,
     ROLLOUT,
     SELF,
@@ -41,6 +44,7 @@ from tests.contract.stage import (
     V11,
     acting,
     clock_ms,
+    commit,
     formed,
     numbers,
     staged,
@@ -153,8 +157,8 @@ class Sequence:
             self.draw(st.none() | SOME_VERSIONS),
             self.draw(st.integers(0, 3)),
             self.draw(st.sampled_from(["", "why"])),
-            self.draw(st.sampled_from([None, TurnProgress("2.4", V("2.0"), V("1.0"))])),
-            self.draw(st.sampled_from([None, Health(HealthState.HEALTHY)])),
+            self.draw(values_of(TurnProgress | None)),
+            self.draw(values_of(Health | None)),
         )
 
     def leave(self):
@@ -191,15 +195,17 @@ class Sequence:
 
     def set_rollout(self):
         revision = self.state.record.revision if self.state.record is not None else 3
-        return SetRollout(revision + self.draw(HITS), ROLLOUT, "rollout to 2.0", "ann", "new")
+        rollout = self.draw(values_of(Rollout))
+        return SetRollout(revision + self.draw(HITS), rollout, "rollout to 2.0", "ann", "new")
 
     def set_downgrade(self):
         revision = self.state.record.revision if self.state.record is not None else 3
-        return SetDowngrade(revision + self.draw(HITS), DOWNGRADE, "downgrade", "ann", "slow")
+        downgrade = self.draw(st.just(DOWNGRADE) | values_of(Downgrade))
+        return SetDowngrade(revision + self.draw(HITS), downgrade, "downgrade", "ann", "slow")
 
     def set_freezes(self):
         revision = self.state.record.revision if self.state.record is not None else 3
-        freezes = self.draw(st.sampled_from([(), (FREEZE,)]))
+        freezes = self.draw(values_of(tuple[Freeze, ...]))
         return SetFreezes(revision + self.draw(HITS), freezes, "frozen", "ann", "holidays")
 
     def go_back(self):
@@ -310,3 +316,44 @@ async def _play(place, name, draw):
 @given(data=st.data())
 def test_any_sequence_of_requests(place, data):
     asyncio.run(_play(place, f"any-{next(numbers)}", data.draw))
+
+
+# --- any record -----------------------------------------------------------------------------------
+
+# The store assigns these, or they say which cluster a record belongs to and where its data is.
+_NOT_DECIDED = {"generation", "revision", "epoch", "identity", "scheme", "created_at_ms"}
+_NOT_DECIDED |= {"level", "downgrades", "partitions", "layout", "repartition", "acting"}
+DECIDED = {
+    name: values for name, values in fields_of(ClusterRecord).items() if name not in _NOT_DECIDED
+}
+
+
+async def _raise_from(place, name, records):
+    async with staged(place, name) as stage:
+        await formed(stage)
+        saved = await stage.save()
+        for fields in records:
+            await stage.restore(saved)
+            await stage.call(commit(stage, **fields))
+            await stage.call(commit(stage, acting=V2))
+
+
+@settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
+@given(records=st.lists(st.fixed_dictionaries(DECIDED), min_size=4, max_size=4))
+def test_a_raise_from_any_record(place, records):
+    asyncio.run(_raise_from(place, f"any-{next(numbers)}", records))
+
+
+def test_a_raise_during_every_kind_and_phase_of_rollout(place):
+    """Each flag and option alone, and in pairs, because random records mostly have several."""
+    flags = [name for name, kind in get_type_hints(Rollout).items() if kind is bool]
+    changes = [
+        *({flag: True} for flag in flags),
+        {"task": "restart"},
+        {"pause": Hold("ann", "looking", 1)},
+        {"rolling_back": ("a",)},
+        *({"strategy": Strategy(**{name: 1})} for name in ("canary", "bake_ms", "probation_ms")),
+    ]
+    pairs = itertools.combinations_with_replacement(changes, 2)
+    records = [{"rollout": replace(ROLLOUT, **first | second)} for first, second in pairs]
+    asyncio.run(_raise_from(place, f"any-{next(numbers)}", records))

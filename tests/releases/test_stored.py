@@ -119,6 +119,18 @@ async def test_nodes_wait_while_one_of_an_older_release_runs(tmp_path):
                 assert after[b"generation"] != before[b"generation"]
 
 
+async def test_a_store_that_has_run_on_stays_verified(tmp_path):
+    """Release 0.1.0 named the server process in another way."""
+    async with opened(STORED[0], tmp_path) as make:
+        node = make("data", "a", "2.0")
+        with Redis.from_url(node.settings.store) as store:
+            info = store.info()
+            store.hset("pu:{data}:record", "identity", f"{info['run_id']}:{info['master_replid']}")
+        async with node:
+            kinds = [entry["kind"] for entry in await node.operations.history(3)]
+            assert "unverified" not in kinds
+
+
 async def test_a_conversion_that_was_interrupted_goes_on(tmp_path, monkeypatch):
     async with opened(STORED[0], tmp_path) as make:
         node = make("data", "a", "2.0")

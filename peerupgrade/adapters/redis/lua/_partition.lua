@@ -14,5 +14,6 @@ end
 
 -- A partition does not know the tokens of masters.
 local function is_fenced() -- luacheck: ignore 411
+  -- luacheck: ignore 113 (only scripts that follow _prelude call this)
   return not record or tonumber(request.epoch) < tonumber(record.epoch)
 end

@@ -30,10 +30,10 @@ local function read_record()
 end
 
 local record, own = {}, {} -- record is nil if there is none
-local stored, first_byte = read_record(), string.byte
-for i = 1, #stored, 2 do
-  local fields = first_byte(stored[i]) == UNDERSCORE and own or record
-  fields[stored[i]] = stored[i + 1]
+local hash, first_byte = read_record(), string.byte
+for i = 1, #hash, 2 do
+  local fields = first_byte(hash[i]) == UNDERSCORE and own or record
+  fields[hash[i]] = hash[i + 1]
 end
 if not record.generation then
   record = nil
@@ -131,8 +131,8 @@ local function member(id)
 end
 
 -- True if the same start of the node has already sent a newer request.
-local function is_late(request, known)
-  return tonumber(request.number) <= tonumber(known.number)
+local function is_late(asked, known)
+  return tonumber(asked.number) <= tonumber(known.number)
 end
 
 local function tombstone(id)
@@ -191,14 +191,14 @@ local function health_state(health)
 end
 
 -- True if the program of a member is healthy or not monitored.
-local function is_healthy(member)
-  local state = health_state(member.health)
+local function is_healthy(fields)
+  local state = health_state(fields.health)
   return state == '' or state == 'healthy'
 end
 
 -- Unexpected exits of a member's program since its agent was started.
-local function restarts_of(member)
-  local health = member and member.health
+local function restarts_of(fields)
+  local health = fields and fields.health
   return health and health ~= '' and tonumber(cjson.decode(health).restarts or 0)
 end
 
@@ -276,9 +276,9 @@ local function without_lines(listed, count)
   return string.sub(listed, at)
 end
 
-local function continues(text, other)
-  local length = math.min(#text, #other)
-  return string.sub(text, 1, length) == string.sub(other, 1, length)
+local function continues(scheme, other)
+  local length = math.min(#scheme, #other)
+  return string.sub(scheme, 1, length) == string.sub(other, 1, length)
 end
 
 -- R35: schemes are compatible if one continues the other, as longer version lists do.
@@ -296,8 +296,8 @@ end
 
 -- Returns the scheme with the newest version; of two with the same one, the shorter text.
 local function latest_scheme(scheme, other)
-  local function last(text)
-    local _, dropped, listed = scheme_parts(text)
+  local function last(listing)
+    local _, dropped, listed = scheme_parts(listing)
     return dropped + select(2, string.gsub(listed, '\n', ''))
   end
   local ahead = last(other) - last(scheme)

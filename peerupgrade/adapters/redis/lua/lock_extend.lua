@@ -22,7 +22,7 @@ if ARGV[4] ~= '' then
     revision = known[2] or '0',
     members_revision = known[3] or '0',
     ttl_ms = ARGV[2],
-    identity = identity,
+    identity = identity, -- luacheck: ignore 113 (only the store gets here, after _server)
     members = string.format('%d', redis.call('HLEN', KEYS[2])),
   }))
 end

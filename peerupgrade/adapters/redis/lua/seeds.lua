@@ -7,8 +7,8 @@ local addresses = {}
 local drawn = redis.call('HRANDFIELD', MEMBERS, DRAWN, 'WITHVALUES')
 for i = 1, #drawn, 2 do
   local other = cjson.decode(drawn[i + 1])
-  local is_known = tonumber(other.changed_at_ms) >= since_ms
-  if drawn[i] ~= request.id and is_known and (other.gossip or '') ~= '' then
+  local is_current = tonumber(other.changed_at_ms) >= since_ms
+  if drawn[i] ~= request.id and is_current and (other.gossip or '') ~= '' then
     addresses[#addresses + 1] = other.gossip
   end
 end

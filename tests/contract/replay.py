@@ -1,0 +1,179 @@
+"""Replays the requests of a simulated run against the real scripts.
+
+The simulator runs the Python copy of the store's rules. Here every request of a run is sent to the
+scripts as well, at the same time by the store's clock and on the same server process. Replies,
+broadcasts and the whole state must be equal after each one.
+
+Only the clock and the server's identity are replaced, by a few lines in front of each script.
+"""
+
+import copy
+import functools
+import hashlib
+from dataclasses import dataclass
+
+from peerupgrade.adapters.redis.line import Line
+from peerupgrade.core.messages import requests
+from peerupgrade.core.messages.broadcasts import MemberChanged
+from peerupgrade.core.messages.replies import SeedsFound, Share
+from peerupgrade.core.store import StoreState, snapshot
+from peerupgrade.sim import redis_servers
+from peerupgrade.sim.seed_plan import draw_plan
+from peerupgrade.sim.seed_run import run_seed
+from tests.contract.stage import _for_a
+from tests.support.values import replace
+
+_SETTING = "replay"  # the key with the time and the identity of the next request
+# One line, so that errors still name the right lines of the script.
+_SIMULATED = " ".join(f"""
+local server = redis
+local redis = setmetatable({{call = function(command, ...)
+  if command ~= 'TIME' and command ~= 'INFO' then return server.call(command, ...) end
+  local ms, process = unpack(server.call('HMGET', '{_SETTING}', 'now_ms', 'process'))
+  if command == 'TIME' then return {{math.floor(ms / 1000), ms % 1000 * 1000}} end
+  return 'role:master run_id:' .. process .. ' master_replid2:1 '
+end}}, {{__index = server}})
+""".split()) + " "  # fmt: skip
+
+
+@dataclass
+class Served:
+    """One request, with everything that the Python rules made of it."""
+
+    state: StoreState
+    request: object
+    now_ms: int
+    identity: str
+    lock_token: str
+    reply: object
+    broadcasts: list
+    after: object
+    history: list
+
+
+@dataclass
+class Copied:
+    """A state was copied, for a replica or a disk."""
+
+    source: StoreState
+    copy: StoreState
+
+
+def simulate(seed, monkeypatch):
+    """Run a seed with all shared data in its one store, and return what happened there."""
+    events, execute, copy_state = [], redis_servers.execute, StoreState.copy
+
+    def record(state, request, now_ms, identity):
+        token = state.lock.token if now_ms < state.lock.until_ms else ""
+        entries = len(state.history)
+        reply, broadcasts = execute(state, request, now_ms, identity)
+        after, history = snapshot(state, now_ms, identity), state.history[entries:]
+        served = (reply, list(broadcasts), after, history)
+        events.append(Served(state, request, now_ms, identity, token, *served))
+        return reply, broadcasts
+
+    def record_copy(state):
+        events.append(Copied(state, copy_state(state)))
+        return events[-1].copy
+
+    def named_as_by_redis(change):
+        def changed(server, *args, **kwargs):
+            change(server, *args, **kwargs)
+            server.identity = f"{server.process}:1"
+
+        return changed
+
+    server = redis_servers.SimStore
+    keep = frozenset(one.number for one in draw_plan(seed, 5) if "partition" not in one.kind)
+    with monkeypatch.context() as patch:
+        patch.setattr(redis_servers, "execute", record)
+        patch.setattr(StoreState, "copy", record_copy)
+        patch.setattr(server, "__init__", named_as_by_redis(server.__init__))
+        patch.setattr(server, "_new_process", named_as_by_redis(server._new_process))
+        assert run_seed(seed, 5, partitions=1, keep=keep).problem == ""
+    return _without_unused_copies(events)
+
+
+def _without_unused_copies(events):
+    used, kept = set(), []
+    for event in reversed(events):
+        if isinstance(event, Served):
+            used.add(id(event.state))
+        elif id(event.copy) in used:
+            used.add(id(event.source))
+        else:
+            continue
+        kept.append(event)
+    return kept[::-1]
+
+
+def simulate_clock_and_identity(monkeypatch):
+    """Let all scripts take the time and the server's identity from `Replay`."""
+    run = Line.run
+
+    @functools.cache
+    def simulated(script):
+        script = copy.copy(script)
+        script.source = _SIMULATED + script.source
+        script.sha = hashlib.sha1(script.source.encode()).hexdigest()
+        return script
+
+    monkeypatch.setattr(
+        Line, "run", lambda line, script, *rest: run(line, simulated(script), *rest)
+    )
+
+
+class Replay:
+    """One real store that takes on each state of the simulated one."""
+
+    def __init__(self, side):
+        self.side = side
+        self._current, self._others = None, {}
+
+    async def play(self, events):
+        await self.side.published()
+        for event in events:
+            if isinstance(event, Copied):
+                await self._switch_to(event.source)
+                self._others[id(event.copy)] = await self.side.save()
+            else:
+                await self._switch_to(event.state)
+                await self._serve(event)
+
+    async def _switch_to(self, state):
+        if state is not self._current:
+            self._others[id(self._current)] = await self.side.save()
+            await self.side.restore(self._others.get(id(state), {}))
+            self._current = state
+
+    async def _serve(self, served):
+        side, request = self.side, served.request
+        process = served.identity.partition(":")[0]
+        await side.raw.hset(_SETTING, mapping={"now_ms": served.now_ms, "process": process})
+        if isinstance(request, requests.Claim):  # the lock has tests of its own
+            await side.raw.set(side.keys.lock, served.lock_token)
+        reply = await side.store.call(request)
+        assert _unordered(reply) == _unordered(served.reply), request
+        if isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Fetch):
+            return
+        record, members = await side.published()
+        assert members == [one for one in served.broadcasts if isinstance(one, MemberChanged)]
+        others = [one for one in served.broadcasts if not isinstance(one, MemberChanged)]
+        assert _for_a(record) == _for_a(others), request
+        assert (await side.store.call(requests.ReadSnapshot())).snapshot == served.after, request
+        if served.history:
+            history = await side.store.history(len(served.history))
+            assert [_without_id(one) for one in history[::-1]] == served.history, request
+
+
+def _unordered(reply):
+    """Return a reply without what depends on the order of a hash, which Redis does not promise."""
+    if isinstance(reply, SeedsFound):
+        return SeedsFound  # a sample of the members
+    if isinstance(reply, Share):
+        return replace(reply, records=dict(reply.records))
+    return reply
+
+
+def _without_id(entry):
+    return {name: value for name, value in entry.items() if name != "id"}

@@ -1,0 +1,128 @@
+"""Situations that a store meets rarely, each of which has a branch of its own in a script."""
+
+import json
+
+import pytest
+
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.redis import store
+from peerupgrade.adapters.redis.scripts import Script
+from peerupgrade.core.messages.replies import Attached, Audited, Conflict, Done, Refused
+from peerupgrade.core.messages.requests import (
+    Audit,
+    Exclude,
+    Leave,
+    Origin,
+    Put,
+    ReadRecord,
+    TakeSlot,
+    Write,
+)
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.errors import ConfigError
+from tests.contract.stage import (
+    V1,
+    V2,
+    V3,
+    acting,
+    admit,
+    attach,
+    commit,
+    formed,
+    serves,
+    staged,
+    told,
+)
+from tests.support.values import replace
+
+pytestmark = pytest.mark.asyncio
+
+
+async def test_requests_that_arrive_late_change_nothing(stage):
+    early = admit()
+    await formed(stage)
+    await told(stage, early, Conflict)
+    early, later = serves(stage, "a", 1), serves(stage, "a", 1)
+    await told(stage, later, Done)
+    await told(stage, early, Conflict)
+
+
+async def test_a_node_with_another_version_scheme_does_not_attach(stage):
+    await formed(stage)
+    await stage.change_identity()
+    await told(stage, attach(stage, scheme="semver"), Refused, Rule.OTHER_SCHEME)
+
+
+@pytest.mark.parametrize("newer", [5, -1], ids=["later revision", "earlier revision"])
+async def test_a_member_brings_back_a_downgrade_that_the_store_has_lost(stage, newer):
+    await formed(stage, V2, admit(installed=V3))
+    record = stage.state.record
+    lowered = replace(
+        record, **acting(V1), downgrades=1, downgraded_from=V3, revision=record.revision + newer
+    )
+    await stage.change_identity()
+    await told(stage, attach(stage, memory=lowered), Attached)
+    assert (stage.state.record.acting, stage.state.record.downgraded_from) == (V1, V3)
+
+
+async def test_the_audit_of_a_collection_without_records_creates_nothing(stage):
+    await formed(stage)
+    await stage.call(commit(stage, settled_revision=99))
+    await told(stage, Audit("m1", stage.state.record.epoch, "unused", "1.0", 100), Audited)
+    assert stage.state.collections == {}
+
+
+async def test_a_script_asks_again_for_the_slot_of_a_member_that_has_left(stage):
+    await formed(stage)
+    await told(stage, TakeSlot("a", "ann", 1), Done)
+    await told(stage, Leave("a", 1, "g"), Done)
+    await told(stage, TakeSlot("a", "ann", 1), Done)
+
+
+@pytest.fixture
+def server(binary, tmp_path):
+    return EmbeddedServer(tmp_path, binary=binary)
+
+
+async def test_old_exclusions_are_forgotten_with_the_next_one(server):
+    async with server, staged(server, "rare") as stage:
+        await formed(stage, V1, admit(), admit("b", "b1"))
+        await told(stage, Exclude("a", "ann", "gone", True, 1), Done)
+        raw, key = stage.side.raw, stage.side.keys.excluded
+        await raw.hset(key, "a", json.dumps(json.loads(await raw.hget(key, "a")) | {"at_ms": "1"}))
+        stage.state.excluded["a"] = replace(stage.state.excluded["a"], at_ms=1)
+        await told(stage, Exclude("b", "ann", "gone", True, 2), Done)
+        assert stage.state.excluded.keys() == {"b"}
+
+
+async def test_stamps_of_another_server_process_are_not_used_again(server):
+    async with server, staged(server, "rare") as stage:
+        await formed(stage)
+        side, origin = stage.side, Origin("a", 1, "g", stage.state.record.raised_revision)
+        write = Write(origin, "notes", (Put("monday", "1.0", b"x"),))
+        (first,) = (await side.store.call(write)).stamps
+        (about,) = [name for name in await side.names() if "about:" in name]
+        await side.raw.hset(about, "process", "an earlier one")
+        (second,) = (await side.store.call(write)).stamps
+        assert second > first + 1
+
+
+async def test_a_server_that_requires_a_replica_is_never_taken_for_one_without(server):
+    async with server, staged(server, "rare") as stage:
+        await stage.side.raw.config_set("min-replicas-to-write", 1)
+        async with stage.side.store.client.use("read") as line:
+            (_, _, replicas, _), _ = await stage.side.store._run(line, ReadRecord())
+        assert replicas == 1
+
+
+async def test_a_server_that_does_not_name_its_process_is_refused(server, monkeypatch):
+    script = Script("_clock", "_server", "_prelude", "read")
+    script.source = (
+        "local server = redis local redis = setmetatable({call = function(command, ...)"
+        " return command == 'INFO' and 'role:master' or server.call(command, ...) end},"
+        f" {{__index = server}}) {script.source}"
+    )
+    monkeypatch.setitem(store._SCRIPTS, ReadRecord, script)
+    async with server, staged(server, "rare") as stage:
+        with pytest.raises(ConfigError, match="does not tell whether it has restarted"):
+            await stage.side.store.call(ReadRecord())
