@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from peerupgrade.agent.command_line import command_label, split_command
 from peerupgrade.declarations import PATH, Count, Seconds, about, check_all, declarations
 from peerupgrade.errors import ConfigError
+from peerupgrade.secrecy import masked
 from peerupgrade.settings import HTTP, STORE, VERSION
 
 LOG = "Log"
@@ -249,6 +250,14 @@ class AgentSettings:
             ' as reboot = "systemctl reboot".',
         ),
     ] = field(default_factory=dict)
+    reboot_tasks: Annotated[
+        tuple[str, ...],
+        about(
+            UPGRADE,
+            "Names of the tasks that always reboot the machine. After such a task, the node stays"
+            " drained until the machine has started again.",
+        ),
+    ] = ()
     is_done_command: Annotated[
         str,
         about(
@@ -341,6 +350,12 @@ class AgentSettings:
             raise ConfigError(
                 "run_listen is given without run", hint="give the command of the program as run"
             )
+        for task in self.reboot_tasks:
+            if task not in self.task_commands:
+                raise ConfigError(
+                    masked(f"reboot_tasks names {task!r}, which is not a task"),
+                    hint="correct the name, or give its command in task_commands",
+                )
         for where, url in self._urls():
             _check_url(where, url)
         for where, command in self.commands():

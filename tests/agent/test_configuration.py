@@ -294,6 +294,7 @@ VALUES = {
     "labels": {"rack": "r1", "os": "linux"},
     "label_commands": {"load": "uptime"},
     "task_commands": {"reboot": "reboot"},
+    "reboot_tasks": ["reboot"],
     "health_url": "http://127.0.0.1/health",
     "health_ratio": 0.5,
     "log_format": "json",
