@@ -20,8 +20,8 @@ import select
 import socket
 import stat
 import struct
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -36,6 +36,8 @@ _BACKLOG = 4096
 _EVERYONE = 0o666  # may connect; the directory can restrict that
 _HANDSHAKE_S = 1.0  # a connection that has begun reaches its socket within this time
 _POLL_S = 0.02
+# `[::]` also covers IPv4, and many containers have no `::1`.
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "127.0.0.1"}  # noqa: S104 - nothing is bound here
 
 _ATTACH_FILTER = 51  # SO_ATTACH_REUSEPORT_CBPF
 _RETURN, _IS_EQUAL, _LOAD_WORD, _LOAD_HALF, _LOAD_BYTE = 0x06, 0x15, 0x20, 0x28, 0x30
@@ -48,6 +50,7 @@ class ListeningSockets:
 
     def __init__(self, sockets: Mapping[str, socket.socket]) -> None:
         self._sockets = sockets
+        self._has_taken_over = False
 
     @classmethod
     def open(
@@ -66,7 +69,7 @@ class ListeningSockets:
         opened, known = cls(sockets), {} if older is None else older._sockets  # noqa: SLF001
         try:
             for name in addresses:
-                listen = _listen_at_path if _is_path(name) else _listen
+                listen = _listen_at_path if is_path(name) else _listen
                 sockets[name] = listen(name, known.get(name))
         except BaseException:
             opened.close()
@@ -101,17 +104,18 @@ class ListeningSockets:
 
     def take_over(self) -> None:
         """Get all connections from now on."""
+        self._has_taken_over = True
         for name, one in self._sockets.items():
-            if _is_path(name):
+            if is_path(name):
                 with suppress(FileNotFoundError):
-                    Path(_temporary(name)).replace(name)
+                    Path(temporary_path(name)).replace(name)
             else:
                 _attach(one, [_NEWER])
 
     def leads_here(self, port: int | None) -> bool:
         """Check whether one of the sockets has this port."""
         return any(
-            not _is_path(name) and one.getsockname()[1] == port
+            not is_path(name) and one.getsockname()[1] == port
             for name, one in self._sockets.items()
         )
 
@@ -126,31 +130,60 @@ class ListeningSockets:
         made.setblocking(False)
         made.bind((address[0], 0))
         for name, one in self._sockets.items():
-            if not _is_path(name) and one.getsockname()[1] == address[1]:
+            if not is_path(name) and one.getsockname()[1] == address[1]:
                 _attach(one, _lets_in(*made.getsockname()[:2]))
         return made
+
+    def target(self, address: str) -> str | tuple[str, int]:
+        """Return where clients on this machine connect to an address: a path, or host and port."""
+        if is_path(address):
+            return address
+        host, port = self._sockets[address].getsockname()[:2]
+        return _LOOPBACK.get(host, host), port
+
+    @contextmanager
+    def connection(self, address: str) -> Iterator[None]:
+        """Hold a connection to one of these sockets, even before `take_over`; it sends nothing."""
+        target = self.target(address)
+        family = socket.AF_UNIX
+        if not isinstance(target, str):
+            family = socket.AF_INET6 if ":" in target[0] else socket.AF_INET
+        if self._has_taken_over:
+            made = socket.socket(family)
+        elif isinstance(target, str):
+            made, target = socket.socket(family), temporary_path(target)
+        else:
+            made = self.probe((family, socket.SOCK_STREAM, 0, "", target))
+        with made:
+            made.setblocking(False)
+            made.connect_ex(target)  # on this machine, the kernel completes it at once
+            yield
+
+    async def is_served(self, address: str, within_s: float) -> bool:
+        """Check whether the program accepts all connections that wait at an address in time."""
+        await asyncio.sleep(_POLL_S)
+        return await _are_accepted([self._sockets[address]], within_s)
 
     async def until_accepted(self, timeout_s: float) -> None:
         """Wait until the program has accepted what had connected before others took over."""
         await asyncio.sleep(_HANDSHAKE_S)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while _are_waiting(self._sockets.values()):  # noqa: ASYNC110 - no event tells it
-                    await asyncio.sleep(_POLL_S)
+        await _are_accepted(list(self._sockets.values()), timeout_s)
 
     def close(self) -> None:
         """Close them here; the program may still have them."""
         for name, one in self._sockets.items():
             one.close()
-            if _is_path(name):
-                Path(_temporary(name)).unlink(missing_ok=True)
+            if is_path(name):
+                Path(temporary_path(name)).unlink(missing_ok=True)
 
 
-def _is_path(address: str) -> bool:
+def is_path(address: str) -> bool:
+    """True for the address of a Unix socket."""
     return "/" in address
 
 
-def _temporary(path: str) -> str:
+def temporary_path(path: str) -> str:
+    """Return the path that a Unix socket has until it takes over."""
     return f"{path}.next"
 
 
@@ -166,6 +199,9 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
         _attach(older, [_OLDER])
     made = bind_one("the program", socket.SOCK_STREAM, host, port, joins=older is not None)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)  # only now: nobody else may have it
+    # Accepted connections inherit this. Some servers, such as uvicorn, do not set it on a socket
+    # that they are given, and each answer on a kept connection would then wait 40 ms.
+    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     made.setblocking(True)  # as programs expect it
     made.listen(_BACKLOG)
     if older is None:
@@ -174,7 +210,7 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
 
 
 def _listen_at_path(path: str, older: socket.socket | None) -> socket.socket:
-    temporary = Path(_temporary(path))
+    temporary = Path(temporary_path(path))
     made = socket.socket(socket.AF_UNIX)
     try:
         if older is None and Path(path).exists():
@@ -199,6 +235,15 @@ def _check_unused(path: str) -> None:
     with socket.socket(socket.AF_UNIX) as client, suppress(ConnectionRefusedError):
         client.connect(path)
         raise OSError(errno.EADDRINUSE, "another program listens there")
+
+
+async def _are_accepted(sockets: Sequence[socket.socket], within_s: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(within_s):
+            while _are_waiting(sockets):  # noqa: ASYNC110 - no event tells it
+                await asyncio.sleep(_POLL_S)
+            return True
+    return False
 
 
 def _are_waiting(sockets: Iterable[socket.socket]) -> bool:

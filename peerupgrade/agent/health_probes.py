@@ -9,13 +9,12 @@ from functools import partial
 from itertools import islice, takewhile
 from pathlib import Path
 from socket import socket
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
 
 from peerupgrade import bounded
-from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.agent.command_line import command_label
 from peerupgrade.agent.command_runs import ask_program
 from peerupgrade.agent.settings import AgentSettings
@@ -35,9 +34,23 @@ Connect: TypeAlias = Callable[[tuple[Any, ...]], socket]
 _HEALTHY = range(200, 400)
 _PORTS = {"http": 80, "https": 443}
 _LISTENS = "0A"  # state of a socket in /proc/net/tcp
-_RETRY_S = 0.5  # between probes of a program that starts
 _ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
 _ERROR_BYTES_MAX, _ERROR_CHARS_MAX = 1 << 16, 300
+
+
+class Route(NamedTuple):
+    """The way that a request takes.
+
+    Attributes:
+        target: path of a socket, or host and port, that gets it as plain HTTP; None: see the URL.
+        connect: makes its socket, unless that is a Unix socket.
+    """
+
+    target: str | tuple[str, int] | None = None
+    connect: Connect | None = None
+
+
+_DIRECT = Route()
 
 
 def health_checks(settings: AgentSettings) -> list[HealthCheck]:
@@ -52,7 +65,7 @@ def health_checks(settings: AgentSettings) -> list[HealthCheck]:
     if settings.health_address:
         checks.append(partial(_check_address, *split_address(settings.health_address)))
     if settings.health_command:
-        checks.append(partial(_check_command, settings.health_command, settings.health_timeout_s))
+        checks.append(partial(check_command, settings.health_command, settings.health_timeout_s))
     return checks
 
 
@@ -61,8 +74,7 @@ def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[
 
     Probes miss a short restart. It leaves a trace, though: the probed port has a new socket.
     """
-    url = urlsplit(settings.health_url)
-    addresses = [(url.hostname or "", url.port or _PORTS.get(url.scheme))]
+    addresses = [(urlsplit(settings.health_url).hostname or "", port_of(settings.health_url))]
     if settings.health_address:
         addresses.append(split_address(settings.health_address))
     known = {port: set[str]() for host, port in addresses if port and is_loopback(host)}
@@ -113,47 +125,24 @@ def probing(settings: AgentSettings) -> Probing:
     )
 
 
-async def until_healthy(settings: AgentSettings, sockets: ListeningSockets) -> None:
-    """Wait until a program that has just started is healthy, before others reach its sockets.
-
-    Raises:
-        UnavailableError: it is not within `step_timeout_s`.
-    """
-    url, successes, failure = settings.health_url, 0, "it has just been started"
+def port_of(url: str) -> int | None:
+    """Return the port that a request for a URL connects to."""
     parts = urlsplit(url)
-    wanted = settings.health_successes
-    if not sockets.leads_here(parts.port or _PORTS.get(parts.scheme)):
-        wanted = 0  # something else answers there, such as the old release
-    try:
-        async with asyncio.timeout(settings.step_timeout_s):
-            await asyncio.sleep(settings.healthy_after_s)
-            while successes < wanted:
-                try:
-                    await check_url(url, timeout_s=settings.health_timeout_s, connect=sockets.probe)
-                    successes += 1
-                except UnavailableError as error:
-                    successes, failure = 0, str(error)
-                    await asyncio.sleep(min(settings.health_interval_s, _RETRY_S))
-    except TimeoutError:
-        raise UnavailableError(
-            f"is not healthy after {settings.step_timeout_s:g} s", hint=failure
-        ) from None
+    return parts.port or _PORTS.get(parts.scheme)
 
 
-async def check_url(
-    url: str, *, timeout_s: float | None = None, connect: Connect | None = None
-) -> None:
+async def check_url(url: str, *, timeout_s: float | None = None, route: Route = _DIRECT) -> None:
     """Check that a URL answers with a good status; its text may be endless.
 
     Args:
         url: to ask.
         timeout_s: limit for the answer.
-        connect: makes the socket for the request.
+        route: that the request takes.
 
     Raises:
         UnavailableError: there was no answer in time, or an error status.
     """
-    async with _answer_of(url, timeout_s=timeout_s, connect=connect) as answer:
+    async with _answer_of(url, timeout_s=timeout_s, route=route) as answer:
         if answer.status not in _HEALTHY:
             raise _refusal(url, answer)
 
@@ -195,16 +184,27 @@ async def _answer_of(
     parameters: Mapping[str, str] | None = None,
     *,
     timeout_s: float | None = None,
-    connect: Connect | None = None,
+    route: Route = _DIRECT,
 ) -> AsyncGenerator[ClientResponse]:
     import aiohttp
 
-    connector = aiohttp.TCPConnector(socket_factory=connect)
+    asked, headers = url, {}
+    if route.target is not None:  # as a proxy would pass it on
+        parts = urlsplit(url)
+        user, at, headers["Host"] = parts.netloc.rpartition("@")
+        host, port = ("localhost", 80) if isinstance(route.target, str) else route.target
+        place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        asked = parts._replace(scheme="http", netloc=user + at + place).geturl()
+    connector = (
+        aiohttp.UnixConnector(route.target)
+        if isinstance(route.target, str)
+        else aiohttp.TCPConnector(socket_factory=route.connect)
+    )
     timeout = aiohttp.ClientTimeout(timeout_s)
     try:
         async with (
             aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-            session.get(url, params=parameters, allow_redirects=False) as answer,
+            session.get(asked, params=parameters, headers=headers, allow_redirects=False) as answer,
         ):
             yield answer
     except aiohttp.ClientConnectorCertificateError as error:
@@ -254,6 +254,6 @@ async def _check_address(host: str, port: int) -> None:
     writer.close()
 
 
-async def _check_command(command: str, timeout_s: float) -> None:
-
+async def check_command(command: str, timeout_s: float) -> None:
+    """Run a `health_command`, and raise ConfigError if it fails."""
     await ask_program("health_command", command, timeout_s=timeout_s)

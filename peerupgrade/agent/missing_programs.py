@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from peerupgrade.agent.command_line import split_command
 from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.shell_text import SHELL, calls
 from peerupgrade.agent.working_directory import located, lost_directory, working_directory
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.application import LookUp
@@ -27,7 +28,6 @@ from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 from peerupgrade.secrecy import masked
 
 _VERSION = "{version}"
-_SHELL = re.compile(r"(ba|da|a|k|z)?sh")
 _PYTHON = re.compile(r"python[\d.]*")
 _FLAGS = re.compile(r"-[^-cmosOWX]+")  # of a shell or Python, without a value
 _STARTERS = frozenset(("chrt", "ionice", "nice", "nohup", "setsid", "stdbuf", "timeout"))
@@ -75,6 +75,8 @@ def missing_programs(
         if "{" in argv[0] or (where in brought and find_program(argv[0]) is None):
             continue
         lack = find_lack(argv)
+        if lack is None and where == "run" and settings.run_listen:
+            lack = _lack_of_sockets(argv)
         if lack is not None:
             yield ConfigError(masked(f"{where} {command!r} needs {lack.what}"), hint=lack.hint)
 
@@ -119,6 +121,15 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
         behind = _behind_env(argv[1:]) if name == "env" else _without(_OPTION, argv[1:])
         return find_lack(behind) if behind else None
     return _lack_of_file(program) or _lack_of_argument(name, argv[1:])
+
+
+def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
+    """Find a program that is known to keep the sockets of `run_listen` from the server."""
+    for found in calls(argv):
+        if found.is_last and (name := Path(found.argv[0]).name) in ("npm", "npx"):
+            what = f"the sockets of run_listen, which {name} does not pass on"
+            return Lack(what, "start the server directly, as in: node server.js")
+    return None
 
 
 def _quote(argv: Sequence[str]) -> str:
@@ -192,7 +203,7 @@ def _lack_of_file(path: str) -> Lack | None:
         rest = rest.strip()
         words = [*_behind_env(rest.split() if rest.startswith("-") else [rest])[:1]] or words
     if not beginning.startswith(b"#!"):  # sh runs it in any case
-        if _SHELL.fullmatch(Path(words[0]).name):
+        if SHELL.fullmatch(Path(words[0]).name):
             return None
         return Lack(
             f"{path}, which does not begin with #!, so sh would run it, not {words[0]}",
@@ -206,7 +217,7 @@ def _lack_of_file(path: str) -> Lack | None:
 
 def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
     """Return what the script lacks that a shell or Python gets as its first argument."""
-    is_shell = _SHELL.fullmatch(program) is not None
+    is_shell = SHELL.fullmatch(program) is not None
     arguments = _without(_FLAGS, arguments)
     if not (is_shell or _PYTHON.fullmatch(program)) or not arguments:
         return None

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import signal
 from asyncio.subprocess import STDOUT, Process
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
+
+import psutil
 
 from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.agent.command_line import (
@@ -20,11 +23,13 @@ from peerupgrade.agent.command_line import (
 )
 from peerupgrade.agent.descendants import Descendants
 from peerupgrade.agent.handover import AdoptedProcess, RunningProgram
-from peerupgrade.agent.health_probes import until_healthy
 from peerupgrade.agent.launch import start_program
 from peerupgrade.agent.program_output import ProgramOutput
 from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.takeover_probes import TakeoverProbes, warn_of_late_probes
 from peerupgrade.errors import ConfigError, UnavailableError
+
+log = logging.getLogger("peerupgrade")
 
 _VERSION = "{version}"
 SEE_LOG = "see its output in the log"
@@ -96,18 +101,43 @@ class ProgramRun:
         await self.descendants.end(grace_s=rest_s, stop_signal=stop_signal)
         return exit_words(await self.exited) if done else f"killed after {stop_s:g} s"
 
-    async def until_healthy(self, settings: AgentSettings, earlier: str) -> None:
+    async def why_unused(self, address: str) -> str:
+        """Say that the program does not accept connections at an address, and the likely cause."""
+        fact = f"it has not accepted a connection at {address} yet"
+        with suppress(psutil.Error):
+            first = psutil.Process(self.process.pid)
+            if children := await asyncio.to_thread(first.children):
+                return (
+                    f"{fact}; if that lasts, the cause may be that {first.name()} runs"
+                    f" {children[0].name()} as a child: start the server directly, or with exec"
+                )
+        return f"{fact}; it must use the sockets of run_listen, as file descriptors from 3 on"
+
+    async def warn_if_unused(self, settings: AgentSettings) -> None:
+        """Log it if a program that has started alone ignores a socket, at which clients hang."""
+        assert self.sockets is not None
+        await asyncio.sleep(settings.healthy_after_s)
+        for address in self.sockets.descriptors:
+            with self.sockets.connection(address):
+                if not await self.sockets.is_served(address, settings.health_timeout_s):
+                    log.warning("%s runs, but %s", self.where, await self.why_unused(address))
+
+    async def until_healthy(
+        self, settings: AgentSettings, earlier: str, report_wait: Callable[[str], None]
+    ) -> None:
         """Wait until the program is healthy, while nobody else can reach its sockets.
 
         Args:
             settings: of the health of the program.
             earlier: the version that serves meanwhile, for the message.
+            report_wait: as in `TurnContext`.
 
         Raises:
             ConfigError: it has ended, or is not healthy in time.
         """
         assert self.sockets is not None
-        healthy = asyncio.create_task(until_healthy(settings, self.sockets))
+        probes = TakeoverProbes(settings, self.sockets, self.why_unused)
+        healthy = asyncio.create_task(probes.until_passed(report_wait))
         try:
             await asyncio.wait((healthy, self.exited), return_when=asyncio.FIRST_COMPLETED)
             if not self.exited.done():
@@ -149,6 +179,7 @@ class ProgramStarter:
         name = f"program-{sha256(bytes(node.absolute())).hexdigest()[:16]}"
         self._marks = Descendants(name), Descendants(f"{name}-beside")
         self._sockets: ListeningSockets | None = None  # kept after a crash: clients wait
+        warn_of_late_probes(settings)
 
     def adopt(self, found: RunningProgram) -> ProgramRun:
         """Continue with a program that an earlier agent has started."""
@@ -199,14 +230,15 @@ class ProgramStarter:
             raise
         finally:
             output.start()
-        if beside is None:
-            self._sockets = sockets
-            if sockets is not None:
-                sockets.take_over()
-        return ProgramRun(self.where, process, versions, output, unused[0], sockets)
+        run = ProgramRun(self.where, process, versions, output, unused[0], sockets)
+        if beside is None and sockets is not None:
+            self.use(run)
+            watching = asyncio.create_task(run.warn_if_unused(self.settings))
+            run.exited.add_done_callback(lambda _task: watching.cancel())
+        return run
 
     def use(self, run: ProgramRun) -> None:
-        """Give a run that was started beside another one all new connections."""
+        """Give a run all new connections."""
         assert run.sockets is not None
         run.sockets.take_over()
         self._sockets = run.sockets

@@ -35,6 +35,7 @@ class Succession:
         versions: tuple[str, str],
         variables: Mapping[str, str],
         take_over: Callable[[ProgramRun], None],
+        report_wait: Callable[[str], None],
     ) -> bool:
         """Replace a running program.
 
@@ -43,6 +44,7 @@ class Succession:
             versions: as for `ProgramRun`, of the one that replaces it.
             variables: added to its environment.
             take_over: is called with it as soon as it gets all new connections.
+            report_wait: as in `TurnContext`.
 
         Returns:
             False if the earlier one has ended before, so that nothing serves.
@@ -55,7 +57,7 @@ class Succession:
         try:
             last = new = await self._starter.start(versions, variables, old)
             healthy = asyncio.create_task(
-                new.until_healthy(self._starter.settings, old.versions[0])
+                new.until_healthy(self._starter.settings, old.versions[0], report_wait)
             )
             try:
                 await asyncio.wait((healthy, old.exited), return_when=asyncio.FIRST_COMPLETED)

@@ -281,7 +281,9 @@ class Supervisor:
             if versions == old.versions and not context.task:
                 self._in_turn = True
                 return f"{self._starter.where} has served with {versions[0]} all the time"
-            if await self.succession.replace(old, versions, variables, self._take_over):
+            if await self.succession.replace(
+                old, versions, variables, self._take_over, context.report_wait
+            ):
                 return f"{self._starter.where} has taken over"
         return await call(self._limited("restart", self._stop_and_start), context)
 

@@ -141,3 +141,22 @@ def test_a_check_leaves_no_trace(address, tmp_path):
         ListeningSockets.check([address], is_in_use=False)
     assert shares(address, taken) >= [TIMES]
     taken.close()
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])
+def test_accepted_connections_send_without_delay(host):
+    address = f"{host}:{free_port()}"
+    sockets = listen(address)
+    listening = socket.socket(fileno=socket.dup(sockets.descriptors[address]))
+    with listening, connect(address), listening.accept()[0] as connection:
+        assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+    sockets.close()
+
+
+def test_a_trial_connection_reaches_only_the_newer_release(address):
+    older = listen(address)
+    newer = ListeningSockets.open([address], older)
+    with newer.connection(address):
+        assert shares(address, older, newer) == [TIMES, 1]
+    newer.close()
+    older.close()

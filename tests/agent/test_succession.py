@@ -11,6 +11,7 @@ import pytest
 
 from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
+from peerupgrade.agent.missing_programs import missing_programs
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.supervisor import Supervisor
 from peerupgrade.core.membership.session import NodeState
@@ -31,12 +32,13 @@ CONTEXT = TurnContext("restart", "2.0", "1.0", 1)
 class Service:
     """A program that serves 1.0 while its node is away to get 2.0."""
 
-    def __init__(self, directory, **settings):
-        self.load, self.node, self.versions = Load(f"127.0.0.1:{free_port()}"), Away(), ["1.0"]
+    def __init__(self, directory, address=None, context=CONTEXT, **settings):
+        self.load, self.context = Load(address or f"127.0.0.1:{free_port()}"), context
+        self.node, self.versions = Away(), ["1.0"]
         given = {"healthy_after_s": 0.5, "step_timeout_s": 20.0, "run_stop_s": 5.0} | settings
         listen = (self.load.address,)
         self.program = Supervisor(
-            AgentSettings(run=RUN_ACTIVATED, run_listen=listen, **given),
+            AgentSettings(**{"run": RUN_ACTIVATED} | given, run_listen=listen),
             directory / "acting",
             self._read,
         )
@@ -51,7 +53,7 @@ class Service:
         self.node.state, self.node.operating, self.node.keeps_program = NodeState.AWAY, None, True
         self.node.callback()
         install, _ = self.program.turn_steps({"install": (self._install, None)})["install"]
-        await install(CONTEXT)
+        await install(self.context)
         return self
 
     def _install(self, context):
@@ -59,7 +61,7 @@ class Service:
 
     async def restart(self):
         step, _ = self.program.turn_steps({})["restart"]
-        return await step(CONTEXT)
+        return await step(self.context)
 
     async def answers(self):
         try:
@@ -182,3 +184,90 @@ async def test_a_busy_program_still_answers_who_had_connected_before(tmp_path):
     assert await asyncio.gather(*waiting) == ["1.0"] * 5
     await restarting
     await service.program.stop()
+
+
+@pytest.fixture(params=["127.0.0.1", "0.0.0.0", "path"])
+def address(request, tmp_path):
+    host = request.param
+    return str(tmp_path / "app.sock") if host == "path" else f"{host}:{free_port()}"
+
+
+async def stays_away(service, why):
+    """Assert that the next release does not take over, and that the error says why."""
+    await service.start()
+    with pytest.raises(ConfigError, match=why):
+        await service.restart()
+    assert await service.answers() == "1.0"
+    await service.program.stop()
+
+
+async def test_a_release_that_ignores_its_socket_gets_no_client(tmp_path, address):
+    waits = []
+    context = replace(CONTEXT, version="6.0", report_wait=waits.append)
+    service = Service(tmp_path, address, context, step_timeout_s=2.0, health_timeout_s=0.2)
+    await stays_away(service, "has not accepted a connection")
+    assert "run_listen" in waits[0], "the operator need not wait for the time limit"
+
+
+async def test_a_start_script_without_exec_is_named(tmp_path):
+    script = tmp_path / "start"
+    server = RUN_ACTIVATED.format(version="1.0")
+    script.write_text(f'[ "$1" = 1.0 ] && exec {server}\nsleep 60\necho stopped\n')
+    run = f"sh {script} {{version}}"
+    service = Service(tmp_path, run=run, step_timeout_s=2.0, health_timeout_s=0.2)
+    await stays_away(service, "sh runs sleep as a child: start the server directly, or with exec")
+
+
+async def test_the_first_release_that_ignores_its_socket_is_reported(tmp_path, caplog):
+    service = Service(tmp_path, health_timeout_s=0.2)
+    service.versions = ["6.0"]
+    service.node.state, service.node.operating = NodeState.OPERATING, "6.0"
+    service.program.start(service.node, "")
+    await until(lambda: "has not accepted a connection" in caplog.text)
+    await service.program.stop()
+
+
+@pytest.mark.parametrize("probe", ["health_url", "version_url"])
+async def test_a_probe_through_a_proxy_is_sent_to_the_new_socket(tmp_path, address, probe):
+    given = {probe: f"https://127.0.0.1:{free_port()}/health", "step_timeout_s": 3.0}
+    broken = replace(CONTEXT, version="4.0")
+    await stays_away(Service(tmp_path, address, broken, **given), "returned status 500")
+
+
+@pytest.mark.parametrize(("page", "warns"), [("health", False), ("elsewhere", True)])
+async def test_a_proxy_that_changes_the_path_blocks_no_release(
+    tmp_path, address, page, warns, caplog
+):
+    url = f"http://127.0.0.1:{free_port()}/{page}"
+    service = await Service(tmp_path, address, health_url=url).start()
+    assert "has taken over" in await service.restart()
+    assert ("without its probe" in caplog.text) == warns
+    await service.program.stop()
+
+
+async def test_a_command_that_names_the_socket_probes_the_new_release(tmp_path, caplog):
+    path = str(tmp_path / "app.sock")
+    command = f"curl -fsS --unix-socket {path} http://localhost/"
+    broken = replace(CONTEXT, version="4.0")
+    service = Service(tmp_path, path, broken, health_command=command, step_timeout_s=3.0)
+    assert "health_command reaches" not in caplog.text
+    await stays_away(service, "500")
+
+
+async def test_a_command_that_cannot_reach_the_new_release_is_named_at_the_start(tmp_path, caplog):
+    Service(tmp_path, health_command="true")
+    assert "health_command reaches a new release only after it has taken over" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "run", ["npm start", "env A=1 npx serve", "sh -c 'cd app; exec npm start'"]
+)
+async def test_npm_is_named_before_it_runs(run, tmp_path, monkeypatch):
+    for name in ("npm", "npx"):
+        (tmp_path / name).touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    (problem,) = missing_programs(AgentSettings(run=run, run_listen=("./socket",)), (), "1.0")
+    assert "does not pass on" in problem.message
+    assert not list(missing_programs(AgentSettings(run=run), (), "1.0"))
+    builds = AgentSettings(run="sh -c 'npm ci; exec node app'", run_listen=("./socket",))
+    assert not list(missing_programs(builds, (), "1.0"))
