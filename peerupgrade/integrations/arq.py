@@ -98,6 +98,8 @@ class NodeJobs:
             ("on_shutdown", self._stop, False),
         ):
             hooks = [hook, own.get(name)] if is_first else [own.get(name), hook]
+            if name == "on_startup":
+                hooks.append(self._report_startup)
             setattr(settings, name, _one_after_the_other(hooks))
         return settings
 
@@ -107,11 +109,15 @@ class NodeJobs:
         return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
 
     async def _start(self, context: _Context) -> None:
+        self._node.expect_startup()
         await self._node.__aenter__()
         await self._node.serve()
         if self._backlog is not None:
             forget = self._forget_dropped(self._backlog, context["redis"])
             self._forgetting = asyncio.create_task(forget)
+
+    async def _report_startup(self, _context: _Context) -> None:
+        self._node.startup_done()
 
     async def _stop(self, _context: _Context) -> None:
         if self._forgetting is not None:

@@ -194,7 +194,8 @@ class Backlog:
 
     def _is_older_than(self, version: str) -> Callable[[str], bool]:
         parse = self._node.scheme.parse
-        return cache(lambda other: parse(other) < parse(version))
+        # A job has no version if an ephemeral node sent it before it knew one.
+        return cache(lambda other: not other or parse(other) < parse(version))
 
 
 def _schedule_key(task: str, version: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from functools import partial
 
@@ -10,7 +11,7 @@ from peerupgrade.core.membership.serving import is_held_out, is_returning, servi
 from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.effects import Timer
 from peerupgrade.core.messages.inputs import TimerFired
-from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.replies import Refused, SnapshotRead
 from peerupgrade.core.messages.requests import Origin, ReadSnapshot
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
@@ -21,6 +22,8 @@ from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.failed_start import late_rollback, stuck_verification
 from peerupgrade.runtime.waiters import Waiters, finishes_within
+
+_log = logging.getLogger("peerupgrade")
 
 _PEERS_S = 1.0  # for an answer by gossip
 _SWITCH_S, _VERIFY_S = 1.0, 10.0  # that a write waits before each attempt
@@ -41,6 +44,7 @@ class NodeConditions:
         self._driver = driver
         self._waiters = waiters
         self.is_stopping = False
+        self._trouble = ""
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait until the node operates, or its program may serve unconfirmed.
@@ -89,31 +93,50 @@ class NodeConditions:
                 left_s = membership.store_failed_s + _PEERS_S - self._ports.clock.now_s()
                 await finishes_within(self._until(self._may_serve), left_s)
         elif membership.operating is None and membership.refusal is not None:
-            config = membership.config
-            versions = (config.installed, config.lowest, config.scheme)
-            raise refusal_error(membership.refusal, config.id, *versions)
+            raise self._refusal_error(membership.refusal)
         elif not self._may_serve():
             raise self._below_acting_error()
 
     async def _wait_confirmed(self, timeout_s: float | None, *, patient: bool) -> None:
         membership = self._core.membership
-        try:
-            async with asyncio.timeout(None if membership.is_patient else timeout_s):
-                await self._until(lambda: membership.view is not None or self._may_serve())
-        except TimeoutError:
-            if membership.store_failure:  # it has a hint of its own
-                raise UnavailableError(membership.store_failure) from None
-            raise UnavailableError(
-                "the store does not answer", hint="start it, or give another URL with --store"
-            ) from None
+        limit_s = None if membership.is_patient else timeout_s
+        while not await finishes_within(self._until(self._has_answer), limit_s):
+            error = UnavailableError(membership.store_failure)  # it has a hint of its own
+            if not membership.store_failure:
+                hint = "start it, or give another URL with --store"
+                error = UnavailableError("the store does not answer", hint=hint)
+            if not membership.config.linger_ms or membership.persisted_state.record is None:
+                raise error
+            # A server such as gunicorn ends with all its workers if one of them fails to start.
+            _log.warning("%s still waits for its store: %s", membership.config.id, error)
         is_decided = partial(self._is_start_decided, patient=patient)
         while not await finishes_within(self._until(is_decided), None if patient else timeout_s):
             is_starting = membership.state is NodeState.STARTING
             snapshot = await self._snapshot() if is_starting else None
-            if snapshot and (error := stuck_verification(snapshot, membership.config.id)):
-                raise error
+            if snapshot and (stuck := stuck_verification(snapshot, membership.config.id)):
+                raise stuck
         if not self._may_serve():
             raise self._below_acting_error()
+
+    def _has_answer(self) -> bool:
+        return self._core.membership.view is not None or self._may_serve()
+
+    def log_trouble(self) -> None:
+        """Log once why a program serves unconfirmed or may not serve; it gets no error for that."""
+        membership, trouble = self._core.membership, ""
+        config = membership.config
+        if membership.operating is None and config.joins and config.has_own_program:
+            if config.ephemeral and membership.refusal is not None and is_held_out(membership):
+                trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
+            elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
+                trouble = f"serves without its store: {membership.store_failure}"
+        if trouble and trouble != self._trouble and not self.is_stopping:
+            _log.warning("%s %s", config.id, trouble)
+        self._trouble = trouble
+
+    def _refusal_error(self, refusal: Refused) -> RefusedError:
+        config = self._core.membership.config
+        return refusal_error(refusal, config.id, config.installed, config.lowest, config.scheme)
 
     def _may_serve(self) -> bool:
         return self._core.membership.operating is not None or self._core.membership.is_unconfirmed
@@ -226,9 +249,7 @@ class NodeConditions:
         if membership.rule == Rule.OTHER_STORE:
             return other_store_error(config.id, membership.persisted_state.store, config.store)
         if membership.state is NodeState.REFUSED and membership.refusal is not None:
-            return refusal_error(
-                membership.refusal, config.id, config.installed, config.lowest, config.scheme
-            )
+            return self._refusal_error(membership.refusal)
         if membership.state is NodeState.EXCLUDED:
             return RefusedError(f"node {config.id!r}: {membership.reason}")
         if self._driver.stopped.is_set() and not self.is_stopping:

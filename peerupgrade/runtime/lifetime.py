@@ -13,19 +13,20 @@ import atexit
 import os
 import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from typing import Any, TypeAlias
 
 _Work: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 
+_CLOSE_S = 5.0  # for the connections and an embedded store, after the stop itself
 _OWN_STOP_S = 0.05  # for a program that was cancelled, too, and stops the node in its own way
 
 
 class StopAtEnd:
     """Calls `stop` when the running event loop or the process ends, until it is dismissed."""
 
-    def __init__(self, stop: _Work) -> None:
-        self._stop = stop
+    def __init__(self, stop: _Work, timeout_s: float) -> None:
+        self._stop, self._timeout_s = stop, timeout_s
         self._process, self._loop = os.getpid(), asyncio.get_running_loop()
         self._dismissed = asyncio.Event()
         self._task = self._loop.create_task(self._watch_loop())
@@ -52,7 +53,8 @@ class StopAtEnd:
         if os.getpid() != self._process or loop.is_closed():
             return
         if loop.is_running():
-            asyncio.run_coroutine_threadsafe(self._stop(), loop).result()
+            stopping = asyncio.run_coroutine_threadsafe(self._stop(), loop)
+            wait([stopping], self._timeout_s + _CLOSE_S)  # a blocked loop must not keep the process
         else:
             loop.run_until_complete(self._stop())
 

@@ -222,7 +222,7 @@ class Node(OldNode):
         if ports.transport is not None:
             await ports.transport.start(driver.receive_packet)
         if core.config.has_own_program:
-            self._stop_at_end = StopAtEnd(self.stop)
+            self._stop_at_end = StopAtEnd(self.stop, self.settings.stop_timeout_s)
 
     def _rename(self, name: str) -> None:
         self.settings = dataclasses.replace(self.settings, name=name)
@@ -548,6 +548,8 @@ class Node(OldNode):
         behaviour, parts = self._behaviour(), self._started
         if behaviour is None or parts is None or parts.conditions.is_stopping:
             reason = parts.core.membership.reason if parts is not None else "it was not started"
+            if parts is not None and parts.conditions.is_stopping:
+                reason = "it is stopping"
             raise SuspendedError(
                 f"node {self.settings.name!r} does not operate: {reason or 'its lease has expired'}"
             )
@@ -880,6 +882,8 @@ class Node(OldNode):
                 self._application.latency.set_baseline()
             if has_data and record is not None and record.acting is not None:
                 self._note_types(record.level >= TYPES_LEVEL)
+        if self._started is not None:
+            self._started.conditions.log_trouble()
         self._waiters.notify()
 
     def _note_types(self, keeps_types: bool) -> None:

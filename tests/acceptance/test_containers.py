@@ -6,6 +6,7 @@ Leases and bake times are short here; `tests/runtime/test_ephemeral.py` has thei
 import asyncio
 import json
 import os
+import re
 import signal
 import socket
 import sys
@@ -185,6 +186,28 @@ async def test_the_request_that_wakes_a_frozen_server_waits_for_its_node(platfor
     await asyncio.sleep(0.2)
     frozen.send(signal.SIGCONT)
     assert await waking == (200, "")
+
+
+async def test_commands_need_only_the_store(platform):
+    code, output = await platform.command("status")
+    assert (code, "no cluster 'default'" in output) == (ExitCode.NOT_FOUND, True)
+    await (await platform.start(OLD, lease_s=600)).kill()
+    (member,) = json.loads((await platform.command("members", "--json"))[1])["members"]
+    for words in (
+        ("hold", "--reason", "closing"),
+        ("release",),
+        ("can-deploy", "titles", "--lowest-supported", "0"),
+        ("exclude", member["name"], "--confirm-stopped", "--reason", "gone"),
+    ):
+        code, output = await platform.command(*words)
+        assert code == ExitCode.OK, output
+    page = await peerupgrade("ui", "--store", platform.store.url, BROWSER="true")
+    try:
+        url = re.search(r"http://\S+(?=/ui)", (await page.stdout.readline()).decode())[0]
+        assert (await Client(url).cluster()).member_count == 0
+    finally:
+        page.terminate()
+        await page.communicate()
 
 
 async def test_an_ephemeral_agent_is_a_sidecar(platform, tmp_path):

@@ -8,6 +8,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 import peerupgrade
 from peerupgrade.integrations.aiohttp import NODE, add_node
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -42,6 +43,28 @@ async def test_requests_are_guarded(program):
         await node.operations.set_away(True)
         assert (await client.get("/greeting")).status == 503
     assert node.operating is None
+
+
+@pytest.mark.parametrize("is_inner", [False, True], ids=["application", "sub-application"])
+async def test_a_raise_waits_for_every_handler_of_on_startup(program, is_inner):
+    module = program("aiohttp_app")
+    app, seen = module.app, []
+    node = app[NODE]
+
+    async def open_database(_app):
+        node.installed_changed("2.0")
+        while not (found := (await node.operations.report()).blockers) or node.status().epoch == 0:
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.2)  # a raise would need milliseconds
+        seen.extend([*(one.code for one in found), node.is_active("2.0")])
+
+    if is_inner:
+        app = web.Application()
+        app.add_subapp("/inner", module.app)
+    app.on_startup.append(open_database)
+    async with TestClient(TestServer(app)):
+        assert seen[-2:] == ["program_unhealthy", False]
+        await until(lambda: node.status().operating == node.scheme.parse("2.0"))
 
 
 async def test_only_websockets_are_unguarded(program):

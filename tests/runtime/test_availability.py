@@ -5,6 +5,8 @@ import asyncio
 import pytest
 
 import peerupgrade
+from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.settings import WorkerSettings
 
 
 def with_notes(node):
@@ -111,6 +113,47 @@ async def test_a_write_that_a_raise_overtakes_is_encoded_again(cluster):
     await notes.put("new", {"text": "milk"}, expect=0)
     record = await notes.get("new")
     assert (record.format, record.value) == ("2.0", {"text": "milk"})
+
+
+async def worker(cluster, **given):
+    settings = WorkerSettings(name="web-1", installed="1.0", quarantine_s=0, listen="", **given)
+    return await peerupgrade.Node(settings, connect=cluster.connect).__aenter__()
+
+
+async def test_a_worker_holds_its_place_for_a_while(cluster):
+    first = await worker(cluster)
+    canary = await cluster.start("canary", "2.0")
+    await first.stop()
+    await cluster.advance(seconds=25)
+    second = await worker(cluster)
+    await cluster.advance(minutes=5)
+    assert (second.operating, canary.operating) == ("1.0", "1.0")
+    await second.stop()
+    await canary.wait_settled("2.0", timeout_s=90)
+    assert list(cluster.store.state.members) == ["canary"]
+
+
+async def test_a_worker_with_a_lease_outwaits_an_outage_instead_of_ending_its_server(cluster):
+    first = await worker(cluster, lease_s=10)
+    cluster.store.down = True
+    await first.stop()
+    second = asyncio.create_task(worker(cluster, lease_s=10))
+    await cluster.advance(minutes=5)
+    cluster.store.down = False
+    await (await second).stop()
+
+
+async def test_a_rollout_waits_for_the_startup_of_an_application(cluster):
+    (await cluster.start("a", "1.0", peerupgrade.Node.expect_startup)).startup_done()
+    await cluster.advance(seconds=1)
+    old = cluster.nodes["a"]
+    await old.operations.run_command(StartRollout(version=old.scheme.parse("2.0"), by="ann"))
+    await cluster.advance(seconds=10)
+    new = await cluster.install("a", "2.0")
+    await cluster.advance(minutes=2)
+    assert cluster.store.state.record.rollout is not None
+    new.startup_done()
+    await new.wait_settled("2.0", timeout_s=600)
 
 
 def test_a_node_leaves_when_its_event_loop_ends(cluster):

@@ -6,6 +6,8 @@ import pytest
 
 import peerupgrade
 from peerupgrade.core.membership.health import Probing
+from peerupgrade.core.messages.requests import SetHold
+from peerupgrade.core.raising.bake import EndBake
 from peerupgrade.testing import rolling
 
 OLD, NEW = ["titles"], ["titles", "cents"]
@@ -107,10 +109,12 @@ async def test_gates_keep_their_answers_through_ten_minutes_without_a_store(clus
     assert (await answers(new, "titles"), await answers(new)) == (True, False)
 
 
-async def test_a_node_that_starts_without_a_store_never_guesses(cluster):
+async def test_a_node_that_starts_without_a_store_never_guesses(cluster, caplog):
     await start(cluster, "old", OLD)
     cluster.store.down = True
     new = await start(cluster, "new", NEW)
+    await cluster.advance(minutes=1)
+    assert caplog.text.count(f"{new.settings.name} serves without its store: the store is") == 1
     async with new.guard() as version:
         assert (version, new.operating) == ("", None)
         with pytest.raises(peerupgrade.UnavailableError, match="whether titles is active"):
@@ -122,7 +126,7 @@ async def test_a_node_that_starts_without_a_store_never_guesses(cluster):
     assert await answers(new, "titles", fallback=False)
 
 
-async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cluster):
+async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cluster, caplog):
     await start(cluster, "new", NEW)
     cluster.store.down = True
     old = await start(cluster, "old", OLD)
@@ -130,6 +134,7 @@ async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cl
     await cluster.advance(seconds=3)
     with pytest.raises(peerupgrade.SuspendedError):
         await answers(old, "titles", fallback=True)
+    assert "installed titles, the cluster acts at cents" in caplog.text
     await cluster.downgrade("titles")
     await cluster.advance(seconds=3)
     assert await answers(old, "titles")
@@ -162,6 +167,17 @@ async def test_names_of_killed_containers_are_not_kept_for_long(cluster):
         await cluster.advance(minutes=31)
     assert len(cluster.store.state.members) == 1
     assert len(cluster.store.state.excluded) <= 2
+
+
+async def test_a_hold_outlasts_the_bake_time_and_its_early_end(cluster):
+    new = await deployed(cluster)
+    await new.operations.submit(SetHold("ann", "month-end closing"))
+    await cluster.advance(minutes=1)
+    await new.operations.run_command(EndBake("bob"))
+    await cluster.advance(minutes=20)
+    assert not await answers(new)
+    await cluster.release_hold()
+    await new.wait_settled("cents", 5)
 
 
 # --- observers ------------------------------------------------------------------------------------

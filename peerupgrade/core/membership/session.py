@@ -247,11 +247,8 @@ class Membership:
     def is_patient(self) -> bool:
         """True if the node waits for its store however long that takes, because a program runs."""
         starting = self.state is NodeState.STARTING
-        # A server such as gunicorn ends with all its workers if one of them fails to start.
-        replaces_worker = bool(self.config.linger_ms) and self.persisted_state.record is not None
         may_serve = self.config.ephemeral and self.store_failed_s is not None
-        runs = self.config.continues or may_serve or self._may_run_unconfirmed
-        return not starting or replaces_worker or runs
+        return not starting or self.config.continues or may_serve or self._may_run_unconfirmed
 
     @property
     def _confirmed_release(self) -> Version | None:
