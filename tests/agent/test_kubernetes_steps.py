@@ -1,9 +1,12 @@
 """The steps that replace a pod, with the real client library and a stand-in for the API server."""
 
 import asyncio
+import contextlib
+import gzip
 
 import pytest
 import pytest_asyncio
+from aiohttp import web
 
 from peerupgrade.agent.steps import kubernetes, load_steps
 from peerupgrade.errors import ConfigError
@@ -53,7 +56,78 @@ async def test_the_budget_is_asked_while_the_node_serves(api, steps):
     assert not draining.done()
     api.pods["myapp-2"]["ready"] = True
     await draining
-    assert (waits[-1], api.asked, api.evicted) == ("", ["myapp-0"], [])
+    assert (waits[-1], api.evicted) == ("", ["myapp-0"])
+
+
+@pytest.mark.parametrize(("version", "task"), [("2.0", ""), ("1.0", "restart"), ("1.0", "vacuum")])
+async def test_of_two_agents_that_drain_at_once_only_one_gets_the_budget(api, version, task):
+    api.apply(version)
+    for name in ("myapp-1", "myapp-2"):
+        api.make(name)
+    first, second = (load_steps([f"kubernetes.pod=myapp-{n}"])["kubernetes"] for n in (0, 1))
+    await first.drain(context("drain", version, task=task))
+    waits = []
+    draining = asyncio.create_task(second.drain(context("drain", version, waits, task)))
+    await until(lambda: waits or draining.done())
+    assert not draining.done()
+    draining.cancel()
+    assert api.evicted == ([] if task == "vacuum" else ["myapp-0"]), "a named task keeps its pod"
+
+
+async def test_a_pod_that_ends_before_its_drain_is_recorded_is_replaced_once(api, steps):
+    assert await steps.is_done(context("drain")) is False
+    api.apply("2.0")
+    await steps.drain(context("drain"))
+    api.make("myapp-0")
+    assert await steps.is_done(context("drain")) is True
+    await asyncio.wait_for(steps.install(context("install")), 60)
+    assert api.evicted == ["myapp-0"]
+
+
+async def test_a_rollback_does_not_count_on_a_pod_that_is_about_to_end(api, steps):
+    api.apply("2.0")
+    await steps.drain(context("drain"))
+    api.apply("1.0")
+    assert await steps.is_done(context("drain", "1.0")) is False
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(steps.install(context("install", "1.0")), 0.3)
+
+
+async def test_only_an_older_version_is_prepared_by_checking_the_template(api, steps):
+    assert await steps.prepare(context("prepare")) is None
+    with pytest.raises(ConfigError, match=r"version=1\.0, not 0\.9: .* retry --all"):
+        await steps.prepare(context("prepare", "0.9"))
+    api.apply("0.9")
+    assert await steps.prepare(context("prepare", "0.9")) == "StatefulSet myapp makes pods of 0.9"
+    assert api.evicted == []
+
+
+async def test_an_answer_without_end_is_refused(api, steps):
+    async def endless(request):
+        answer = web.StreamResponse()
+        await answer.prepare(request)
+        with contextlib.suppress(ConnectionError):
+            for _ in range(64):
+                await answer.write(b" " * 2**20)
+        return answer
+
+    api.answer = endless
+    with pytest.raises(ConfigError, match=r"too large: it has more than 16,777,216 bytes"):
+        await steps.verify(context("verify"))
+
+
+async def test_an_answer_is_never_unpacked(api, steps):
+    accepted = []
+
+    async def packed(request):
+        accepted.append(request.headers["Accept-Encoding"])
+        body = gzip.compress(b'{"spec": {"containers": []}}')
+        return web.Response(body=body, headers={"Content-Encoding": "gzip"})
+
+    api.answer = packed
+    with pytest.raises(ValueError, match="JSON is malformed"):
+        await steps.verify(context("verify"))
+    assert accepted == ["identity"]
 
 
 @pytest.mark.parametrize(
@@ -86,7 +160,7 @@ async def test_an_unhealthy_pod_is_replaced_whatever_the_budget_says(api, steps)
     for name in ("myapp-0", "myapp-1", "myapp-2"):
         api.make(name, ready=name == "myapp-2")
     await steps.drain(context("drain", "1.0"))
-    assert api.asked == ["myapp-0"]
+    assert api.evicted == ["myapp-0"]
 
 
 @pytest.mark.parametrize("http_status", [201, 500])
@@ -165,11 +239,6 @@ async def test_an_image_may_come_late(api, steps):
     assert waits == ["not ready in pod myapp-0: myapp"], "each report extends the time limit"
 
 
-async def test_a_webhook_that_forbids_dry_runs_does_not_stop_the_rollout(api, steps):
-    api.denial = 400, 'admission webhook "evictions.test" does not support dry run'
-    await steps.drain(context("drain", "1.0"))
-
-
 async def test_the_denial_of_a_webhook_is_shown(api, steps):
     api.denial = 403, 'admission webhook "evictions.test" denied the request: not now'
     with pytest.raises(ConfigError, match="denied the request: not now: remove the cause"):
@@ -178,7 +247,8 @@ async def test_the_denial_of_a_webhook_is_shown(api, steps):
 
 async def test_a_pod_that_another_one_has_replaced_is_not_evicted(api, steps):
     api.denial = 409, "the UID in the precondition does not match the UID in record"
-    installing = asyncio.create_task(steps.install(context("install", "1.0")))
+    api.apply("2.0")
+    installing = asyncio.create_task(steps.install(context("install")))
     await asyncio.sleep(0.1)
     assert not installing.done()
     installing.cancel()
@@ -188,7 +258,8 @@ async def test_a_pod_that_another_one_has_replaced_is_not_evicted(api, steps):
 async def test_a_pod_that_changes_while_it_is_evicted_is_evicted_later(api, steps):
     text = 'Operation cannot be fulfilled on pods "myapp-0": the object has been modified; please'
     api.denial, waits = (409, text), []
-    installing = asyncio.create_task(steps.install(context("install", "1.0", waits)))
+    api.apply("2.0")
+    installing = asyncio.create_task(steps.install(context("install", waits=waits)))
     await until(lambda: waits)
     api.denial = None
     await until(lambda: api.evicted == ["myapp-0"])

@@ -43,8 +43,9 @@ class KubernetesApi:
         is_observed: whether the controllers have seen the newest template and budgets.
         refusal_status: HTTP status of the answer to a pod with two budgets: 201 or 500.
         denial: status and message of an admission webhook that denies evictions.
+        answer: a handler that answers all requests instead.
         errors: status codes of the next answers.
-        asked: names of pods that a dry run would have evicted, in order.
+        reserved: names of pods for which a failed eviction has spent the budget.
         evicted: names of evicted pods, in order.
     """
 
@@ -53,8 +54,8 @@ class KubernetesApi:
         self.strategy, self.owner = "OnDelete", "StatefulSet"
         self.version, self.revision, self.waiting, self.preparing = "1.0", 1, "", ""
         self.is_observed, self.refusal_status = True, 201
-        self.denial = None
-        self.errors, self.asked, self.evicted = [], [], []
+        self.denial = self.answer = None
+        self.errors, self.reserved, self.evicted = [], [], []
         self.pods, self._tasks = {}, set()
         objects = [one for one in yaml.safe_load_all(MANIFEST.read_text()) if one is not None]
         self.services = {
@@ -122,6 +123,8 @@ class KubernetesApi:
     @web.middleware
     async def _admit(self, request, handler):
         assert request.headers["Authorization"] == "Bearer secret"
+        if self.answer is not None:
+            return await self.answer(request)
         if self.errors:
             return _status(self.errors.pop(0), "as the test says")
         verb = {"GET": "get", "POST": "create"}[request.method]
@@ -161,6 +164,7 @@ class KubernetesApi:
                     "name": name,
                     "uid": pod["uid"],
                     "labels": labels,
+                    "deletionTimestamp": "2030-01-01T00:00:00Z" if pod["ends"] else None,
                     "ownerReferences": [owner],
                 },
                 "spec": {"containers": [{"name": "myapp"}]},
@@ -208,9 +212,9 @@ class KubernetesApi:
         if (refusal := self._refusal(pod)) and not pod["ends"]:
             return refusal
         if body["deleteOptions"]["preconditions"]["uid"] != pod["uid"]:
+            self.reserved.append(name)
             return _status(409, "the UID in the precondition does not match the UID in record")
-        if request.query.get("dryRun") == "All":
-            self.asked.append(name)
+        if request.query.get("dryRun") == "All" or pod["ends"]:
             return _status(201, "")
         self.evicted.append(name)
         pod["ends"] = True
@@ -221,7 +225,10 @@ class KubernetesApi:
     def _refusal(self, pod):
         """Return the answer if the disruption budget forbids to evict a pod."""
         for budget in self.budgets:
-            healthy = sum(one["ready"] and not one["ends"] for one in self.pods.values())
+            healthy = sum(
+                one["ready"] and not one["ends"] and name not in self.reserved
+                for name, one in self.pods.items()
+            )
             needed = self._needed(budget)
             always = budget.get("unhealthyPodEvictionPolicy") == "AlwaysAllow"
             if not pod["ready"] and (always or healthy >= needed > 0):

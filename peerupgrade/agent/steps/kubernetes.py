@@ -1,14 +1,20 @@
 """Replaces the pod in which the agent runs, with a new one from the template of its StatefulSet.
 
 Theory of operation: with the update strategy `OnDelete`, a StatefulSet replaces a pod only once
-that pod is gone. The install step evicts the agent's own pod, so the agent ends in the middle of
-the step. The agent in the new pod finds the unfinished step in its state directory, which is on a
-volume, sees that the pod is new, and continues:
+that pod is gone. So the agent evicts its own pod, and ends in the middle of the upgrade. The agent
+in the new pod finds the unfinished step in its state directory, which is on a volume, sees that the
+pod is new, and continues:
 
-    drain      checks the template, and waits for the disruption budget while the node still serves
-    install    evicts the pod
+    prepare    checks the template before a rollback lowers the acting version
+    drain      checks the template, and evicts the pod once the disruption budget allows it
+    install    waits for the end of the pod, and evicts it if no drain step has done so
     restart    does the same if no version is installed, for a template that changed otherwise
     verify     waits until all containers of the new pod are ready
+
+The eviction must come while the pod is still ready. It is the only request that checks the budget
+and spends it at once: a dry run reserves nothing, so two agents, or an agent and `kubectl drain`,
+could both pass it. And after the drain step the pod is not ready, so its eviction is always
+allowed. The price is that the pod may end before the node has recorded any later step.
 
 The installed version is the label `app.kubernetes.io/version` of the pod, which the agent receives
 in its environment.
@@ -28,12 +34,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from packaging.utils import canonicalize_version
+from packaging.version import InvalidVersion, Version
 
+from peerupgrade import bounded
 from peerupgrade.agent.steps import check_options
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 if TYPE_CHECKING:
+    from httpx2 import Response
     from lightkube import AsyncClient
     from lightkube.models.core_v1 import ContainerStatus, PodTemplateSpec
     from lightkube.models.meta_v1 import ObjectMeta, Status
@@ -56,7 +65,8 @@ _REFUSALS_MAX = 30
 _NO_RIGHT = "is forbidden: User"
 _TWO_BUDGETS = "more than one PodDisruptionBudget"
 _NEEDS = re.compile(r"disruption budget \S+ needs ([0-9]+) healthy pods")
-_NO_DRY_RUN = "does not support dry run"  # an admission webhook with side effects
+_NO_POD = "00000000-0000-0000-0000-000000000000"  # a UID that Kubernetes never assigns
+_ANSWER_BYTES_MAX = 16 * bounded.MIB  # by default, etcd stores no object above 1.5 MiB
 _PULLS = frozenset(("ErrImagePull", "ImagePullBackOff"))  # repeated, as a registry can be down
 _PULL_POLLS_MAX = 120
 # Reasons of a container that does not become ready by itself.
@@ -93,19 +103,36 @@ class Kubernetes:
             )
         logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each request
 
-    async def drain(self, context: TurnContext) -> str:
-        """Check that Kubernetes would replace the pod with the version, while the node serves.
+    async def prepare(self, context: TurnContext) -> str | None:
+        """Check the template before a rollback, so that a mistyped version changes nothing.
 
-        This waits as long as the disruption budget is spent.
+        A newer version may be prepared long before its manifest is applied.
 
         Raises:
-            ConfigError: it would not.
+            ConfigError: the template has another version.
+        """
+        try:
+            if Version(context.version) >= Version(context.before):
+                return None
+        except InvalidVersion:
+            return None  # the drain step checks it
+        return await self._check_template(context, await self._pod(context))
+
+    async def drain(self, context: TurnContext) -> str:
+        """Spend the disruption budget for this pod, which serves as long as that is refused.
+
+        Raises:
+            ConfigError: Kubernetes would not replace the pod with the version.
         """
         pod = await self._pod(context)
         found = await self._check_template(context, pod)
-        if context.task:
+        if context.task == "restart":
             _task_mark(pod).touch()
-        await self._evict(context, pod, dry_run=True)
+        # A named task needs its pod. The API server spends the budget before it compares the UID,
+        # so the eviction of a pod that does not exist only reserves it, for two minutes. By then
+        # the pod counts as not ready.
+        keeps_pod = context.task not in ("", "restart")
+        await self._evict(context, _NO_POD if keeps_pod else _metadata(pod).uid)
         return found
 
     async def _check_template(self, context: TurnContext, pod: Pod) -> str:
@@ -118,32 +145,36 @@ class Kubernetes:
                 hint="set spec.updateStrategy.type to OnDelete",
             )
         found = (_metadata(spec.template).labels or {}).get(_VERSION, "")
-        if canonicalize_version(found) != canonicalize_version(context.version):
+        if not _is_same(found, context.version):
+            nodes = "--all" if context.step == "prepare" else self._name
             raise ConfigError(
                 f"the template of StatefulSet {name} has the label {_VERSION}={found or 'none'},"
                 f" not {context.version}",
                 hint=f"apply the manifest of {context.version}, then run: peerupgrade upgrade retry"
-                f" {self._name}",
+                f" {nodes}",
             )
         return f"StatefulSet {name} makes pods of {found}"
 
     async def install(self, context: TurnContext) -> None:
-        """Evict the pod. This process ends with it, so the step never returns.
+        """Wait for the end of the pod. This returns only in a pod that has the version already.
 
         Raises:
             ConfigError: Kubernetes refuses the eviction for good.
         """
         pod = await self._pod(context)
-        await self._check_template(context, pod)  # it may have changed since
+        if _keeps_version(pod, context.version):
+            return
+        if not _metadata(pod).deletionTimestamp:  # a rollback can begin with this step
+            await self._check_template(context, pod)
         await self._replace(context, pod)
 
     async def restart(self, context: TurnContext) -> None:
-        """Evict the pod for a task; after an installation it is new already."""
+        """Wait for the end of the pod in a restart; after an installation it is new already."""
         await self._replace(context, await self._pod(context))
 
     async def _replace(self, context: TurnContext, pod: Pod) -> None:
-        with suppress(_GoneError):  # an earlier request was carried out, and its answer lost
-            await self._evict(context, pod)
+        if not _metadata(pod).deletionTimestamp:
+            await self._evict(context, _metadata(pod).uid)
         log.info("Kubernetes replaces pod %s", self._name)
         await asyncio.Event().wait()
 
@@ -172,6 +203,8 @@ class Kubernetes:
 
     async def is_done(self, context: TurnContext) -> bool:
         """Tell whether the pod was replaced; all other steps can run again."""
+        if context.step == "drain" and not context.task:
+            return _keeps_version(await self._pod(context), context.version)
         if context.step not in ("install", "restart"):
             return False
         pod = await self._pod(context)
@@ -218,7 +251,8 @@ class Kubernetes:
             )
         return await self._ask(context, lambda client: client.get(StatefulSet, name))
 
-    async def _evict(self, context: TurnContext, pod: Pod, *, dry_run: bool = False) -> None:
+    async def _evict(self, context: TurnContext, uid: str | None) -> None:
+        """Evict the pod if it has this UID, and wait while the disruption budget is spent."""
         from lightkube import ApiError
         from lightkube.models.meta_v1 import DeleteOptions, ObjectMeta, Preconditions, Status
         from lightkube.resources.core_v1 import PodEviction
@@ -232,20 +266,16 @@ class Kubernetes:
 
         eviction = Eviction(
             metadata=ObjectMeta(name=self._name),
-            deleteOptions=DeleteOptions(preconditions=Preconditions(uid=_metadata(pod).uid)),
+            deleteOptions=DeleteOptions(preconditions=Preconditions(uid=uid)),
         )
 
         async def evict(client: AsyncClient) -> None:
-            try:
-                answer = await client.create(eviction, self._name, dry_run=dry_run)
-            except ApiError as error:
-                if dry_run and _NO_DRY_RUN in str(error):
-                    return  # only the eviction itself will show whether it is allowed
-                raise
+            answer = await client.create(eviction, self._name)
             if answer.status == "Failure":
                 raise ApiError(status=Status(code=answer.code, message=answer.message))
 
-        await self._ask(context, evict)
+        with suppress(_GoneError):  # for example, the answer to an earlier request was lost
+            await self._ask(context, evict)
 
     async def _ask(self, context: TurnContext, call: Callable[[AsyncClient], Awaitable[_T]]) -> _T:
         """Call the API server, and repeat that while it cannot answer or the budget is spent.
@@ -265,6 +295,7 @@ class Kubernetes:
                 f"no Kubernetes API server is known: {error}",
                 hint="steps 'kubernetes' work in a pod with a service account",
             ) from error
+        _limit_answers(client)
         refusals, waited = 0, False
         async with client:
             while True:
@@ -308,6 +339,44 @@ class Kubernetes:
                     f" {self._name}"
                 )
             raise ConfigError(f"Kubernetes refuses it: {reason}", hint=hint)
+
+
+def _limit_answers(client: AsyncClient) -> None:
+    """Keep the client from reading or unpacking an answer without end."""
+    # lightkube has no option for this, and a transport of our own would lose its settings for TLS
+    # and proxies. If a later release hides its HTTP client elsewhere, rollouts must still work.
+    with suppress(AttributeError):
+        http = client._client._client  # noqa: SLF001
+        http.headers["Accept-Encoding"] = "identity"
+        http.event_hooks["response"].append(_read_answer)
+
+
+async def _read_answer(response: Response) -> None:
+    from httpx2 import AsyncByteStream, ByteStream
+
+    stream = response.stream
+    assert isinstance(stream, AsyncByteStream)
+    try:
+        response.stream = ByteStream(await bounded.joined(stream, _ANSWER_BYTES_MAX))
+    except bounded.TooLargeError as error:
+        raise ConfigError(
+            f"the answer of the API server is too large: {error.strerror}",
+            hint=f"check what answers at {response.url.host}",
+        ) from error
+    finally:
+        await stream.aclose()
+    response.headers.pop("Content-Encoding", None)
+
+
+def _is_same(label: str, version: str) -> bool:
+    return canonicalize_version(label) == canonicalize_version(version)
+
+
+def _keeps_version(pod: Pod, version: str) -> bool:
+    """Return whether the pod has the version, and is not about to be replaced."""
+    metadata = _metadata(pod)
+    label = (metadata.labels or {}).get(_VERSION, "")
+    return _is_same(label, version) and not metadata.deletionTimestamp
 
 
 def _containers(pod: Pod) -> list[ContainerStatus]:
