@@ -12,7 +12,8 @@ from tests.support.guide import programs
 
 PROGRAM = Path(__file__).parent / "user_project.py"
 
-_UNTYPED = ("import django", "import Redis", "monkeypatch", "TestClient")  # or only partly typed
+# Programs with these words use libraries that are untyped, or only partly typed.
+_UNTYPED = ("django", "celery", "import Redis", "monkeypatch", "TestClient")
 
 
 def test_pyright(tmp_path):
