@@ -15,6 +15,7 @@ from peerupgrade.secrecy import masked
 log = logging.getLogger("peerupgrade")
 
 _UNREAD_MAX = 1000
+_ERRORS = (EventName.FELL, EventName.COMMIT_REFUSED)
 
 
 class Events:
@@ -32,7 +33,7 @@ class Events:
             detail: text for operators.
             record: newest cluster record that the node knows.
         """
-        level = logging.ERROR if event is EventName.FELL else logging.INFO
+        level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):
             return
         detail = masked(detail)

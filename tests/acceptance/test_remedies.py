@@ -487,6 +487,31 @@ async def test_suspended_because_its_software_was_put_back(walk):
     await walk.freed("suspended", "a", asked="a")
 
 
+@walks("bake_time")
+async def test_bake_time(walk):
+    await walk.form("a", "b", bake_s=3600.0)
+    for node in walk.nodes.values():
+        node.installed_changed("2.0")
+    await walk.obey("bake_time", command="bake end")
+    await walk.data_is("2.0")
+
+
+@walks("commit_refused")
+async def test_commit_refused(walk, monkeypatch):
+    """The master is made to overlook a hold, which the store's script does not."""
+    await walk.form("a", "b")
+    await walk.command("hold", "--reason", "looking")
+    monkeypatch.setattr("peerupgrade.core.raising.blockers.hold_ended", lambda *_: True)
+    for node in walk.nodes.values():
+        node.installed_changed("2.0")
+    for name in "ab":
+        refused = await walk.blocked("commit_refused", "", "what the rule names", asked=name)
+        assert "'raised' by its rule held" in refused.evidence
+    await walk.command("release")
+    await walk.freed("commit_refused")
+    await walk.data_is("2.0")
+
+
 async def test_every_code_has_a_test():
     importlib.import_module("tests.acceptance.test_rollout_remedies")  # notes the other codes
     assert set(every_code()) == WALKED

@@ -381,7 +381,7 @@ async def test_an_abort_interrupts_a_hanging_step(agents):
     assert (code, "being rolled back" in said) == (ExitCode.REFUSED, True)
     await stands_at(agents, "b", "c", "verify")
     code, _, said = await agents.ask("b", "upgrade", "skip", "c", "--now", "--wait")
-    assert code == ExitCode.OK, said
+    assert code == ExitCode.NOT_SETTLED, "the only node of the rollback was left out"
     assert {one["installed"] for one in (await agents.members("b")).values()} == {"1.0"}
 
 
