@@ -34,6 +34,8 @@ OWN_FILES = {
     "agent/output_log.py": "the log that it has written",
     "agent/packages.py": "what Python has written about an environment",
     "agent/command_runs.py": "the record of a running step",
+    "agent/reboots.py": "/proc",
+    "agent/shell_text.py": "scripts, as a shell reads them",
     "agent/reload.py": "compares the file of tokens with itself",
     "agent/tasks.py": "when the machine has started",
     "agent/steps/environment_copy.py": "labels that it has written",
@@ -94,7 +96,7 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
         for place in OWN_FILES
         if {"read_text", "read_bytes"} & set(reads(ast.parse((root / place).read_text())))
     }
-    of_kernel = {"agent/descendants.py", "agent/tasks.py", "api/discovery.py"}
+    of_kernel = {"agent/descendants.py", "agent/reboots.py", "api/discovery.py"}
     of_python = {"agent/packages.py", "testing/gates.py"}
     of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
     assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}
