@@ -39,9 +39,11 @@ from peerupgrade.agent.handover import (
     start_again,
 )
 from peerupgrade.agent.health_probes import health_checks, probing, restart_checks, running_version
+from peerupgrade.agent.hook_commands import HookCommand
 from peerupgrade.agent.installed_version import read_installed
 from peerupgrade.agent.launch import name_node
 from peerupgrade.agent.log_and_traces import start_log, tracing
+from peerupgrade.agent.lowest_supported import lowest_supported_by, with_support_check
 from peerupgrade.agent.missing_programs import brought_by, missing_programs, with_lookup
 from peerupgrade.agent.notification_senders import notifying
 from peerupgrade.agent.output_log import OUTPUT_LOG
@@ -53,6 +55,7 @@ from peerupgrade.agent.steps import TurnSteps, load_steps, version_reader, with_
 from peerupgrade.agent.supervisor import Supervisor
 from peerupgrade.agent.tasks import with_tasks
 from peerupgrade.core.messages.inputs import ProgramState
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.connections import (
     check_connections,
@@ -108,15 +111,22 @@ def _read_agent(
 
     async def versions_of(now: Configuration) -> tuple[str, str]:
         text = await read_installed(now, version_reader(steps))
-        return read_scheme(now.node).parse(text).text, now.value("lowest_supported")
+        version, command = (
+            read_scheme(now.node).parse(text).text,
+            now.agent.lowest_supported_command,
+        )
+        if command:
+            return version, await lowest_supported_by(command, version)
+        return version, now.value("lowest_supported")
 
     async def read_versions() -> tuple[str, str]:
         return await versions_of(read_configuration(options, file))
 
     directory = state_directory(configuration.settings_with("0"))
     lowest = configuration.value("lowest_supported")
-    version, _ = asyncio.run(_read_at_start(partial(versions_of, configuration), directory, lowest))
-    settings = configuration.settings_with(version)
+    read = partial(versions_of, configuration)
+    version, lowest = asyncio.run(_read_at_start(read, directory, lowest))
+    settings = replace(configuration.settings_with(version), lowest_supported=lowest)
     own = configuration.agent
     turn_steps = with_commands(steps, step_commands(own), own.step_timeout_s)
     reload = Reload(configuration, partial(read_configuration, options, file))
@@ -362,6 +372,7 @@ class Agent:
             prepare, _ = turn_steps.pop("prepare", (None, None))
             look_up = partial(missing_programs, own, brought_by(turn_steps))
             turn_steps["prepare"] = with_lookup(look_up, prepare), None
+        _add_version_commands(node, own, turn_steps)
         for step, (run, is_done) in turn_steps.items():
             node.on_turn(step, is_done=is_done)(run)
         restarted = partial(node.program_changed, ProgramState.RESTARTED)
@@ -498,6 +509,18 @@ class Agent:
     def _held(self) -> tuple[str, ...]:
         """The addresses in the settings that this agent listens on."""
         return self._listen, self.settings.gossip
+
+
+def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnSteps) -> None:
+    """Register the commands that convert data, and the one that knows which versions fit."""
+    for phase in StepPhase:
+        if command := getattr(own, phase.command):
+            node.on_every_raise(phase, HookCommand(phase, command))
+    if command := own.lowest_supported_command:
+        node.ask_lowest_supported_with(partial(lowest_supported_by, command))
+        prepare, _ = turn_steps.get("prepare", (None, None))
+        checked = with_support_check(command, prepare, lambda: node.scheme, node.known_record)
+        turn_steps["prepare"] = checked, None
 
 
 def _identity(settings: Settings) -> tuple[str, ...]:

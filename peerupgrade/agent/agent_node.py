@@ -23,6 +23,8 @@ from peerupgrade.core.messages.inputs import (
     ProgramState,
 )
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.connections import Connect, open_ports
@@ -30,6 +32,7 @@ from peerupgrade.runtime.failing_commands import report_failing_commands
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.hook_callbacks import HookOfCommand
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled, RunStep, TurnContext
 from peerupgrade.runtime.receivers import Notifying
 from peerupgrade.settings import Settings
@@ -109,6 +112,18 @@ class AgentNode(Node):
             return self._versions.installed(*await read())
 
         self._application.turns.read_with(read_versions)
+
+    def on_every_raise(self, phase: StepPhase, hook: HookOfCommand) -> None:
+        """Set the hook of a phase for every version that the cluster rises to."""
+        self._application.hooks.register_command(phase, hook)
+
+    def ask_lowest_supported_with(self, ask: Callable[[str], Awaitable[str]]) -> None:
+        """Set the function that returns the lowest version that any release supports."""
+        self._application.lowest_supported_by = ask
+
+    def known_record(self) -> ClusterRecord | None:
+        """Return the newest cluster record that this node knows."""
+        return self._parts.core.membership.record
 
     def look_up_with(self, look_up: LookUp) -> None:
         """Set the function that finds commands which cannot run in an upgrade."""

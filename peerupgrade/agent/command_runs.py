@@ -18,7 +18,7 @@ import logging
 import os
 import shlex
 from asyncio.subprocess import STDOUT, Process
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,6 +42,7 @@ _SHOWN_CHARS_MAX = 200
 _IDLE_POLL_S = 0.1
 _COPY_S = 0.3
 _TRIM_S = 0.02
+_SHOW_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +149,7 @@ class StepPrograms:
         timeout_s: float | None,
         variables: Mapping[str, str],
         leaves_program: bool = False,
+        show: Callable[[str], Awaitable[None]] | None = None,
     ) -> Ran:
         """Run a program and wait for its end.
 
@@ -157,6 +159,7 @@ class StepPrograms:
             timeout_s: time limit, after which it is killed with its descendants; None: no limit.
             variables: added to the environment.
             leaves_program: it may leave processes running on purpose.
+            show: gets the end of its output in intervals. If that raises, the program is killed.
 
         Raises:
             ConfigError: it cannot be run, timed out, or processes of an earlier step still run.
@@ -175,9 +178,10 @@ class StepPrograms:
                     await descendants.end()
                     raise
             async with _trimmed(output), _copied(output, setting):
-                status = await _until_end(
+                ending = _until_end(
                     where, process, descendants, timeout_s, waits=not leaves_program
                 )
+                status = await (ending if show is None else _shown(ending, output, show))
             left = [
                 one.pid for one in await descendants.alive() if _writes_to(one.pid, output.file)
             ]
@@ -256,6 +260,20 @@ async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
         yield
     finally:
         trimming.cancel()
+
+
+async def _shown(
+    status: Awaitable[int], output: CommandOutput, show: Callable[[str], Awaitable[None]]
+) -> int:
+    """Wait for the exit status of a command, and show its output meanwhile."""
+    ending = asyncio.ensure_future(status)
+    try:
+        while not (await asyncio.wait((ending,), timeout=_SHOW_S))[0]:
+            await show(output.tail())
+        return ending.result()
+    finally:
+        ending.cancel()
+        await asyncio.wait((ending,))
 
 
 async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:

@@ -222,13 +222,17 @@ async def _version_at(url: str) -> str:
     return _version_in(await fetch(url), url)
 
 
-async def version_by(setting: str, command: str, timeout_s: float) -> str:
+async def version_by(
+    setting: str, command: str, timeout_s: float, variables: Mapping[str, str] | None = None
+) -> str:
     """Run a command that prints a version; `setting`: its name.
 
     Raises:
         ConfigError: it cannot be run, failed, or printed something else.
     """
-    text = await ask_program(setting, command, timeout_s=timeout_s, answer="the version")
+    text = await ask_program(
+        setting, command, timeout_s=timeout_s, variables=variables, answer="the version"
+    )
     return _version_in(text, command_label(setting, command))
 
 

@@ -21,6 +21,7 @@ from peerupgrade.agent.command_line import split_command
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.shell_text import SHELL, calls
 from peerupgrade.agent.working_directory import located, lost_directory, working_directory
+from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call
@@ -40,7 +41,9 @@ _LOADER = re.compile(rb"/[\w./-]+/ld[\w-]*\.so[\w.]*")
 _WIDTH, _PROCESSOR = slice(4, 5), slice(18, 20)
 # The first line that begins with #!, behind comments or a byte order mark.
 _INTERPRETER = re.compile(rb"(?:\xef\xbb\xbf)?(?:[ \t]*(?:#(?!!)[^\n]*)?\n)*#!([^\n]*\n?)")
-_AFTER_INSTALL = frozenset(("run", "restart_command", "verify_command", "undrain_command"))
+_AFTER_INSTALL = frozenset(("run", "restart_command", "verify_command", "undrain_command")) | {
+    phase.command for phase in StepPhase
+}
 _AFTER_PREPARE = _AFTER_INSTALL | {"drain_command", "install_command"}
 
 

@@ -71,6 +71,16 @@ class AgentSettings:
             instead_of="installed",
         ),
     ] = ""
+    lowest_supported_command: Annotated[
+        str,
+        about(
+            VERSION,
+            "Command that prints the lowest version that the release {version} supports (also in"
+            " PEERUPGRADE_VERSION). It is asked about the installed release, and about the one that"
+            " an upgrade is planned, started or prepared for.",
+            instead_of="lowest_supported",
+        ),
+    ] = ""
 
     store_file: Annotated[
         str, PATH, about(STORE, "File that contains the URL of the store.", instead_of="store")
@@ -141,6 +151,24 @@ class AgentSettings:
             "Command that runs before the node operates at a version, with PEERUPGRADE_ACTING and"
             " PEERUPGRADE_PREVIOUS in its environment. The node operates at it once the command has"
             " succeeded, which may take step_timeout_s.",
+        ),
+    ] = ""
+    before_command: Annotated[
+        str,
+        about(
+            PROGRAM,
+            "Command that runs once for the cluster, on the master, before the acting version rises"
+            " to {version}. PEERUPGRADE_VERSION and PEERUPGRADE_PREVIOUS are in its environment. It"
+            " has no time limit, and is repeated until it succeeds.",
+        ),
+    ] = ""
+    migration_command: Annotated[
+        str,
+        about(
+            PROGRAM,
+            "Like before_command, but it runs after every member has confirmed {version}. The"
+            ' cluster cannot be rolled back after it, unless its last line is "peerupgrade:'
+            ' rollback is safe".',
         ),
     ] = ""
     version_url: Annotated[

@@ -388,7 +388,7 @@ class Handlers:
 
     @_answers(Contract.plan_upgrade)
     async def _plan_upgrade(self, request: requests.PlanUpgrade) -> upgrade.UpgradePlan:
-        version, lowest = self._versions(request.version, request.lowest_supported)
+        version, lowest, unknown = await self._versions(request.version, request.lowest_supported)
         strategy = _strategy(request.strategy)
         report = await self._view.report()
         if report.snapshot is None:
@@ -419,17 +419,29 @@ class Handlers:
         )
         with _unknown_member():  # in a thread: simulating a large cluster takes a while
             plan = await asyncio.to_thread(make_plan, report.snapshot, question)
+        plan = msgspec.structs.replace(plan, warnings=(*plan.warnings, *unknown))
         return responses.plan_response(report, plan, no_rehearsal)
 
-    def _versions(self, version: str, lowest: str | None) -> tuple[Version, Version | None]:
-        """Read a version, and the lowest version that it supports if that is given."""
-        if not lowest:
-            return self._view.scheme.parse(version), None
-        return self._view.scheme.parse_supported(version, lowest)
+    async def _versions(
+        self, version: str, lowest: str | None
+    ) -> tuple[Version, Version | None, list[str]]:
+        """Read a version, and the lowest version that it supports if that is given or known.
+
+        The list has a warning if the node's command cannot tell, perhaps before the download.
+        """
+        scheme = self._view.scheme
+        if lowest:
+            return *scheme.parse_supported(version, lowest), []
+        parsed = scheme.parse(version)
+        try:
+            lowest = await self._view.lowest_supported_by(str(parsed))
+            return parsed, scheme.parse_supported(version, lowest)[1] if lowest else None, []
+        except ConfigError as error:
+            return parsed, None, [f"it is unknown which versions {parsed} supports: {error}"]
 
     @_answers(Contract.start_upgrade)
     async def _start_upgrade(self, request: requests.StartUpgrade) -> upgrade.Upgrade:
-        version, lowest = self._versions(request.version, request.lowest_supported)
+        version, lowest, _ = await self._versions(request.version, request.lowest_supported)
         strategy = _strategy(request.strategy)
         return await self._run_command(
             commands.StartRollout(

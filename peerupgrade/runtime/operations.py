@@ -336,6 +336,15 @@ class Operations:
         """
         return self.application.output(newer_than, count)
 
+    async def lowest_supported_by(self, version: str) -> str:
+        """Return the lowest version that a release supports; "" if this node has no way to tell.
+
+        Raises:
+            ConfigError: its command for that has failed.
+        """
+        ask = self.application.lowest_supported_by
+        return "" if ask is None else await ask(version)
+
     async def failing_commands(self, version: str) -> Mapping[str, Sequence[ConfigError]]:
         """Return why commands cannot run in an upgrade, by the names of their nodes.
 

@@ -295,6 +295,9 @@ class FakeNode:
         self._fail()
         return self.rehearsals
 
+    async def lowest_supported_by(self, version):
+        return ""
+
     async def failing_commands(self, version):
         return self.failing
 

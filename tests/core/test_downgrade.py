@@ -64,6 +64,21 @@ def test_steps_of_other_versions_and_readable_records_are_no_obstacles():
     assert obstacles(view(steps=steps, counts=[("0.9", 1), ("1.0", 1)]), V("1.0")) == []
 
 
+@pytest.mark.parametrize(
+    ("phase", "name", "checkpoint", "forbids"),
+    [
+        ("before", "before_command #1", "null", False),
+        ("migration", "migration_command #2", '"reversible"', False),
+        ("migration", "migration_command #1", "null", True),
+        ("migration", "migration_command", '"reversible"', True),  # a function of a program
+    ],
+)
+def test_only_a_command_that_has_migrated_for_good_is_an_obstacle(phase, name, checkpoint, forbids):
+    agent = member("a", "2.0", steps=dict.fromkeys((phase, f"{phase}_command"), (V("2.0"),)))
+    ran = StepState(phase, V("2.0"), name, checkpoint, finished=True)
+    assert bool(obstacles(view(agent, steps=[ran]), V("1.0"))) == forbids
+
+
 def test_two_downgrades_cannot_be_requested_together():
     with pytest.raises(RefusedError) as refused:
         request_downgrade(view(downgrade=ASKED), RequestDowngrade(V("1.0"), "bob"))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.data.progress import due_hooks
+from peerupgrade.core.data.progress import due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks, StopHooks
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.messages.requests import SaveStep
@@ -223,3 +223,17 @@ def test_hooks_that_wait_for_another_master_say_what_to_check(begun):
     view = at(replace(raising(), master="elsewhere"), *begun)
     (found,) = (one for one in all_blockers(view, view.now_ms) if one.code == "before_step")
     assert found.remedy.endswith("if they do not, run peerupgrade doctor there")
+
+
+def test_the_command_of_an_agent_is_due_for_the_version_that_it_reports():
+    announced_with_the_old_release = {"before": (V("1.0"),), "before_command": (V("1.0"),)}
+    view = at(raising(), steps=announced_with_the_old_release)
+    assert due_hooks(view) == {V("2.0")}
+    _, effects = began(view, steps={"before_command": frozenset()})
+    assert effects == [RunHooks(BEFORE, 4, "token")]
+
+
+def test_commands_and_hooks_of_programs_do_not_mix():
+    agent = member("b", "2.0", steps={"before": (V("2.0"),), "before_command": (V("2.0"),)})
+    assert has_both_kinds(snapshot(raising(), agent, member("a", "2.0", steps=HAS)), BEFORE)
+    assert not has_both_kinds(snapshot(raising(), agent, member("a", "2.0")), BEFORE)

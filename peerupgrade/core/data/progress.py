@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.hooks import Job, StepPhase, StepState
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
@@ -153,8 +153,8 @@ def with_announced_hooks(record: ClusterRecord, snapshot: Snapshot) -> ClusterRe
         (phase, version)
         for member in snapshot.members.values()
         if member.steps
-        for phase, versions in member.steps.items()
-        for version in versions
+        for phase in map(str, StepPhase)
+        for version in hook_versions(member, phase)
         if record.acting < version <= record.floor
     }
     return replace(record, announced_steps=tuple(sorted({*record.announced_steps, *found})))
@@ -170,13 +170,30 @@ def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[s
         name
         for name in sort_naturally(snapshot.members)
         if (member := snapshot.members[name]).membership is MembershipState.SERVING
-        and wanted <= hook_versions(member, job.phase)
+        and (has_command(member, job.phase) or wanted <= hook_versions(member, job.phase))
     ]
 
 
 def hook_versions(member: Member, phase: str) -> frozenset[Version]:
     """Return the versions for which a member has hooks."""
+    if has_command(member, phase):  # a member that is away reports a new version, but no hooks
+        return frozenset((member.installed,))
     return frozenset(member.steps.get(phase, ()))
+
+
+def has_command(member: Member, phase: str) -> bool:
+    """True if the member is an agent that can run the hook of any version in this phase."""
+    return StepPhase(phase).command in member.steps
+
+
+def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
+    """True if a job has commands of agents and hooks of programs, so that no master has all."""
+    kinds = {
+        has_command(member, job.phase)
+        for member in snapshot.members.values()
+        if any(job.covers(job.phase, version) for version in hook_versions(member, job.phase))
+    }
+    return len(kinds) > 1
 
 
 def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:

@@ -19,9 +19,9 @@ from peerupgrade.core.raising.blockers import is_raise_blocked
 
 @dataclass(slots=True)
 class DueHooks:
-    """The hooks that this mastership runs; `available`: versions for which this node has hooks."""
+    """The hooks that this mastership runs; `available`: as `steps` of `NodeConfig`."""
 
-    available: Mapping[StepPhase, frozenset[Version]] = field(default_factory=dict)
+    available: Mapping[str, frozenset[Version]] = field(default_factory=dict)
     failure: str = ""  # of the last run
     needs_other_master: bool = False  # only other members have the hooks that are due
     finished: Job | None = None
@@ -53,6 +53,8 @@ class DueHooks:
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
         """Start the hooks that are due, and stop those that no longer are."""
         record = snapshot.record if snapshot.verified else None
+        if record is not None and record.job != self.finished:
+            self.finished = None  # after a downgrade, the same job is due again
         job = record.job if record is not None and not record.is_job_paused else None
         if job is not None and job == self._running:
             return []
@@ -61,7 +63,8 @@ class DueHooks:
             return effects
         if job.phase is StepPhase.BEFORE and is_raise_blocked(snapshot, now_ms):
             return effects
-        if not wanted <= self.available.get(job.phase, frozenset()):
+        has_command = job.phase.command in self.available
+        if not has_command and not wanted <= self.available.get(job.phase, frozenset()):
             self.needs_other_master = bool(members_with_hooks(snapshot, wanted))
             return effects
         self._running = job

@@ -31,8 +31,9 @@ class NodeConfig(Struct, frozen=True):
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # Collections that the program can convert, each with the formats that it reads and writes.
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
-    # Versions for which the program has registered hooks, by phase.
-    steps: Mapping[StepPhase, frozenset[Version]] = msgspec.field(default_factory=dict)
+    # Versions for which the program has registered hooks, by phase. An agent has a key without
+    # versions for each of its commands; see `StepPhase.command`.
+    steps: Mapping[str, frozenset[Version]] = msgspec.field(default_factory=dict)
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
     prepares: bool = False  # whether there is a prepare step
@@ -70,7 +71,11 @@ class NodeConfig(Struct, frozen=True):
     @property
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
         """Versions with hooks, by phase, in the form that other members receive."""
-        return {str(phase): tuple(sorted(found)) for phase, found in self.steps.items() if found}
+        found = {str(phase): tuple(sorted(its)) for phase, its in self.steps.items() if its}
+        for phase in StepPhase:
+            if phase.command in self.steps:  # older masters know only the phase, and make way
+                found[str(phase)] = found[phase.command] = (self.installed,)
+        return found
 
     @property
     def quarantine_ms(self) -> int:

@@ -15,6 +15,14 @@ class StepPhase(StrEnum):
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
     MIGRATION = "migration"  # after all members have settled, before the data version rises
 
+    @property
+    def command(self) -> str:
+        """Name of an agent's hook that runs for every version; members announce it like a phase."""
+        return f"{self}_command"
+
+
+REVERSIBLE = "reversible"  # last checkpoint of a command that leaves the way back open
+
 
 class StepState(Struct, frozen=True):
     """Progress of one hook of the application.
@@ -45,6 +53,22 @@ class StepState(Struct, frozen=True):
     def key(self) -> str:
         """Unique key of the hook in its cluster."""
         return f"{self.phase} {self.version.key} {self.name}"
+
+    @property
+    def forbids_downgrade(self) -> bool:
+        """True if the cluster may not return to a version below that of the hook.
+
+        Commands run for every version, so they would forbid every downgrade. One that runs before a
+        raise must suit the older version anyway, and a migration says whether it has.
+        """
+        if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
+            return True
+        return self.phase == StepPhase.MIGRATION and self.checkpoint != f'"{REVERSIBLE}"'
+
+
+def command_hook_name(phase: StepPhase, downgrades: int) -> str:
+    """Name the hook of a command; each downgrade gives it a new name, so that it runs again."""
+    return f"{phase.command} #{downgrades + 1}"
 
 
 class Job(Struct, frozen=True):

@@ -6,7 +6,12 @@ from collections import defaultdict
 
 from msgspec import Struct
 
-from peerupgrade.core.data.progress import CollectionProgress, conversion_progress_to, hook_versions
+from peerupgrade.core.data.progress import (
+    CollectionProgress,
+    conversion_progress_to,
+    has_command,
+    hook_versions,
+)
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.record import ClusterRecord
@@ -55,7 +60,8 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
     for job in jobs:
         names = defaultdict[Version, list[str]](list)
         for member in members_by_name(snapshot):
-            for of in hook_versions(member, job.phase):
+            runs_command = has_command(member, job.phase)
+            for of in (version,) if runs_command else hook_versions(member, job.phase):
                 names[of].append(member.id)
         due = sorted(of for of in names if job.covers(job.phase, of))
         found += [PlannedHooks(job.phase, of, tuple(names[of])) for of in due]

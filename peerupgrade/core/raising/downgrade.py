@@ -25,7 +25,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.data.progress import format_version, hook_versions
+from peerupgrade.core.data.progress import format_version, has_command, hook_versions
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
@@ -165,10 +165,15 @@ def _record_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]
 
 def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
     """Find hooks that have run or may run soon. They cannot be undone."""
-    found = {(hook.phase, hook.version) for hook in snapshot.steps.values()}
+    found = {
+        (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
+    }
     for member in snapshot.members.values():
         found |= {
-            (str(phase), version) for phase in StepPhase for version in hook_versions(member, phase)
+            (str(phase), version)
+            for phase in StepPhase
+            if not has_command(member, phase)
+            for version in hook_versions(member, phase)
         }
     for phase, version in sorted(found, key=lambda hook: (hook[1], hook[0])):
         if target < version <= acting:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeAlias, assert_never
@@ -87,6 +87,7 @@ class Application:
         guards: operations in progress.
         measured: what the node has counted and timed.
         look_up: returns why commands of the agent cannot run in an upgrade to a version.
+        lowest_supported_by: asks an agent's command which versions a release supports.
         output: returns lines that the agent's program and steps have printed; see `NodeView`.
     """
 
@@ -105,6 +106,7 @@ class Application:
         self.guards = Guards()
         self.measured = Measurements()
         self.look_up: LookUp = lambda _version: ()
+        self.lowest_supported_by: Callable[[str], Awaitable[str]] | None = None
         self.output: ReadOutput = lambda _newer_than, _count: ()
 
     @property

@@ -12,12 +12,14 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.compat.node import OldStepContext
+from peerupgrade.core.data.progress import due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.replies import (
     Conflict,
@@ -29,7 +31,7 @@ from peerupgrade.core.messages.replies import (
     SnapshotRead,
 )
 from peerupgrade.core.messages.requests import ReadSnapshot, SaveStep
-from peerupgrade.core.model.hooks import StepPhase, StepState
+from peerupgrade.core.model.hooks import StepPhase, StepState, command_hook_name
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
@@ -194,6 +196,8 @@ def _encode(checkpoint: Any, name: str, *, keeps_types: bool) -> str:
 
 
 HookFunction: TypeAlias = Callable[[StepContext], Awaitable[None] | None]
+# Gets the version from which the cluster rises, too.
+HookOfCommand: TypeAlias = Callable[[StepContext, str], Awaitable[None]]
 _Function = TypeVar("_Function", bound=HookFunction)
 
 
@@ -219,6 +223,7 @@ class Hooks:
     def __init__(self, parse: Callable[[str], Version] = parse_version) -> None:
         self._parse = parse
         self._hooks: dict[StepPhase, list[_Hook]] = {phase: [] for phase in StepPhase}
+        self._commands: dict[StepPhase, HookOfCommand] = {}
 
     def register(
         self, phase: StepPhase, version: str, name: str, *, last: bool = False
@@ -250,12 +255,17 @@ class Hooks:
 
         return add
 
+    def register_command(self, phase: StepPhase, hook: HookOfCommand) -> None:
+        """Register an agent's hook, which runs for every version that the cluster rises to."""
+        self._commands[phase] = hook
+
     @property
-    def versions(self) -> Mapping[StepPhase, frozenset[Version]]:
-        """Versions that have hooks, by phase."""
-        return {
+    def versions(self) -> Mapping[str, frozenset[Version]]:
+        """Versions that have hooks, as `steps` of `NodeConfig`."""
+        found: dict[str, frozenset[Version]] = {
             phase: frozenset(hook.version for hook in hooks) for phase, hooks in self._hooks.items()
         }
+        return found | {phase.command: frozenset() for phase in self._commands}
 
     async def run(self, effect: RunHooks, store: Store) -> None:
         """Run the unfinished hooks of a job; the first error ends the run and is raised."""
@@ -265,6 +275,17 @@ class Hooks:
         job, saved = effect.job, reply.snapshot.steps
         due = [hook for hook in self._hooks[job.phase] if job.covers(job.phase, hook.version)]
         record = reply.snapshot.record
+        if has_both_kinds(reply.snapshot, job):
+            raise ConfigError(
+                f"agents have a {job.phase.command}, and programs have hooks for {job.upto}, but"
+                " one master must run them all",
+                hint="move the work of the hooks into the command, or the other way round",
+            )
+        if job.phase in self._commands and record is not None:
+            name = command_hook_name(job.phase, record.downgrades)
+            run = partial(_run_command, self._commands[job.phase], str(job.above))
+            versions = due_hooks(reply.snapshot) if record.job == job else {job.upto}
+            due += [_Hook(version, name, run, last=False) for version in versions]
         keeps_types = record is not None and record.level >= TYPES_LEVEL
         # Otherwise in the order of their registration.
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
@@ -272,6 +293,10 @@ class Hooks:
             state = saved.get(new.key, new)
             if not state.finished:
                 await _run(hook.run, HookRecorder(store, effect, state, keeps_types=keeps_types))
+
+
+async def _run_command(hook: HookOfCommand, previous: str, context: StepContext) -> None:
+    await hook(context, previous)
 
 
 async def _run(hook: HookFunction, progress: HookRecorder) -> None:

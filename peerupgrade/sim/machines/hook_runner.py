@@ -29,7 +29,7 @@ _UNITS = 3
 _UNIT_S = (0.0, 0.3)
 
 
-def registered(config: WorldConfig, release: Version) -> dict[StepPhase, frozenset[Version]]:
+def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
     """Return the versions that a release has hooks for, by phase: none above its own."""
     every = {StepPhase.BEFORE: config.before, StepPhase.MIGRATION: config.migrations}
     return {
