@@ -134,17 +134,24 @@ class _RunningPod:
         await self._api.create(_Binding(metadata=ObjectMeta(name=self._name), target=target))
         await self._start_agent()
         await eventually(self._may_start, interval_s=_POLL_S)
-
-        async with self._serving():
-            while not self._ends:
-                await self._report(await self._probe(self._agent), await self._probe(self._program))
-                await asyncio.sleep(_POLL_S)
-            await asyncio.sleep(self._program.lifecycle.preStop.sleep.seconds)
+        if not self._ends:
+            await self._run_program()
 
         agents = self._kubelet.agents
         agents.signal(self._name, signal.SIGTERM)
         await until(lambda: agents.running[self._name].poll() is not None)
         await self._api.delete(Pod, self._name, grace_period=0)
+
+    async def _run_program(self):
+        async with self._serving():
+            while not self._ends:
+                ready = await self._probe(self._agent), await self._probe(self._program)
+                await self._report(*ready)
+                # A drained pod looks ready until its next probe, so the budget seems unspent.
+                pause_s = self._agent.readinessProbe.periodSeconds if all(ready) else _POLL_S
+                with contextlib.suppress(TimeoutError):
+                    await until(lambda: self._ends, pause_s)
+            await asyncio.sleep(self._program.lifecycle.preStop.sleep.seconds)
 
     async def _start_agent(self):
         for mount in self._agent.volumeMounts:
