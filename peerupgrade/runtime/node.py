@@ -20,6 +20,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -217,6 +218,9 @@ class Node(OldNode):
         place = os.getpid(), asyncio.get_running_loop()
         self._started = _Started(*place, core, ports, driver, conditions, operations)
         driver.start()
+        if self._startup is not None and self._application.switches.has_callbacks:
+            operates = partial(self._waiters.until, lambda: core.membership.operating is not None)
+            driver.spawn(self._startup.limit(operates))
         for wanted in self._notifying:
             driver.spawn(Notifier(wanted, operations).run())
         if ports.transport is not None:

@@ -3,15 +3,18 @@
 A release that fails in its own startup must not raise the acting version, or the previous release
 could not return. But an application may wait for the new version in its startup, and would then
 wait for itself. So waiting counts as the end of the startup, and so does polling a closed gate.
+A wait for an `on_acting` callback cannot be seen, so there the startup ends after a while.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
 
 from peerupgrade.core.messages.inputs import Input, ProgramChanged, ProgramState
 
 _POLLS, _POLLING_S = 5, 5.0  # so many questions over so long a time are a loop
+_CALLBACK_WAIT_S = 20.0
 
 
 class Startup:
@@ -35,3 +38,9 @@ class Startup:
             self._first_poll_s = self._now_s()
         if self._polls >= _POLLS and self._now_s() >= self._first_poll_s + _POLLING_S:
             self.end()
+
+    async def limit(self, operates: Callable[[], Awaitable[None]]) -> None:
+        """End a startup that may be waiting for a callback; `operates` waits for the admission."""
+        await operates()
+        await asyncio.sleep(_CALLBACK_WAIT_S)
+        self.end()

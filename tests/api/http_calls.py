@@ -59,6 +59,7 @@ COMMANDS = {
     "/v1/upgrade/resume": {"by": "ann"},
     "/v1/upgrade/retry": {"name": "n2", "by": "ann"},
     "/v1/upgrade/skip": {"name": "n2", "by": "ann", "reason": "broken"},
+    "/v1/bake/end": {"by": "ann"},
     "/v1/upgrade/abort": {"by": "ann"},
 }
 BEARER = {"Authorization": "Bearer secret"}

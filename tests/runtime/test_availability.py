@@ -46,6 +46,21 @@ async def test_a_startup_that_polls_its_gate_does_not_hang(cluster):
             await asyncio.sleep(0.1)
 
 
+async def test_a_startup_that_waits_for_its_callback_does_not_hang(cluster):
+    switched = asyncio.Event()
+
+    def release(node):
+        node.expect_startup()
+        node.on_acting(lambda version, _previous: switched.set() if version == "2.0" else None)
+
+    await cluster.start("old", "1.0")
+    await cluster.stop("old", leave=True)
+    await cluster.start("new", "2.0", release)
+    await cluster.advance(seconds=10)
+    assert not switched.is_set()
+    await asyncio.wait_for(switched.wait(), 60)
+
+
 async def test_a_suspended_node_keeps_its_answer_until_it_learns_of_a_downgrade(cluster):
     await cluster.start("other", "2.0")
     node = await cluster.start("a", "2.0", lease_s=3)

@@ -17,6 +17,11 @@ class SwitchCallbacks:
     def __init__(self) -> None:
         self._on_acting: list[OnActing] = []
 
+    @property
+    def has_callbacks(self) -> bool:
+        """True if the program wants to be told of a switch."""
+        return bool(self._on_acting)
+
     def on_acting(self, callback: OnActing) -> None:
         """Register `callback(version, previous)`.
 
