@@ -14,7 +14,7 @@ from peerupgrade.agent.output_log import OUTPUT_LOG
 from peerupgrade.agent.reload import DETAILS, TOKENS
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.core.membership.health import Supervision
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,

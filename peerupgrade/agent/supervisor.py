@@ -40,7 +40,7 @@ from peerupgrade.agent.program_succession import Succession
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.steps import TurnSteps
 from peerupgrade.core.membership.health import STEADY_S, Supervision
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.errors import ConfigError, PeerUpgradeError

@@ -27,8 +27,9 @@ from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.observers import needs_caretaker
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership, NodeState
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     LockReleased,

@@ -7,8 +7,8 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.serving import is_held_out, is_returning, serving_behaviour
-from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.effects import Timer
 from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.replies import Refused, SnapshotRead

@@ -24,7 +24,7 @@ from peerupgrade.core.explain.why import (
     without_false_comfort,
 )
 from peerupgrade.core.gossip.view import GossipView, observe
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import replies
 from peerupgrade.core.messages.inputs import Resign, SetAway
 from peerupgrade.core.messages.requests import (

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from peerupgrade.core.calendar.windows import ALWAYS
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import SnapshotRead

@@ -14,7 +14,7 @@ from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.agent.missing_programs import missing_programs
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.supervisor import Supervisor
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.agent.test_supervisor import Away

@@ -12,7 +12,7 @@ import pytest
 from peerupgrade.agent.handover import RunningProgram
 from peerupgrade.agent.settings import AgentSettings
 from peerupgrade.agent.supervisor import Supervisor
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext

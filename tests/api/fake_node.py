@@ -12,7 +12,7 @@ from peerupgrade.api.tokens import Token
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.messages.replies import Done, Resolved, View
 from peerupgrade.core.messages.requests import Resolve

@@ -22,7 +22,7 @@ from http_calls import asking, call
 
 from peerupgrade.api import server
 from peerupgrade.api.server import _SHUTDOWN_S, HttpServer
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.model.schemes import parse_version
 from tests.support.values import replace
 

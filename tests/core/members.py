@@ -1,6 +1,6 @@
 """Starting points for the tests of membership."""
 
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.broadcasts import RecordChanged
 from peerupgrade.core.store import StoreState
 from tests.core.bench import Bench

@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.gossip.machine import GossipConfig
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.broadcasts import RecordChanged, StoreUnverified, Subscribed
 from peerupgrade.core.messages.effects import (
     CallStore,

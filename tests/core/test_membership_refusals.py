@@ -1,7 +1,7 @@
 """Requests of nodes and masters that the store refuses."""
 
 from peerupgrade.core.explain.node_status import local_blockers, node_status
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.broadcasts import StoreUnverified, Subscribed
 from peerupgrade.core.messages.effects import Switch
 from peerupgrade.core.messages.inputs import BroadcastReceived, InstalledChanged

@@ -6,8 +6,9 @@ import pytest
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import EXITS_MAX, Prober, Probing, Supervision
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership, NodeState
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import (
     Persist,
     PersistedState,

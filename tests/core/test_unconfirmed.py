@@ -3,7 +3,7 @@
 import pytest
 
 from peerupgrade.core.explain.node_status import local_blockers, node_status
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import CallStore, Emit, Persist, SetTimer, Switch, Timer
 from peerupgrade.core.messages.inputs import (
     InstalledChanged,

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.serving import serving_behaviour
-from peerupgrade.core.membership.session import NodeState
 from peerupgrade.core.messages.replies import Failed, Refused
 from peerupgrade.core.model.member import Health
 from peerupgrade.core.model.record import ClusterRecord

@@ -15,7 +15,8 @@ is older, that takes a whole bake time (R50).
 
 from __future__ import annotations
 
-from peerupgrade.core.membership.session import Membership, NodeState
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.membership.switching import incompatibility
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Behaviour, Version

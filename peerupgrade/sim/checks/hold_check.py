@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from peerupgrade.core.admission import violated_level_rule
-from peerupgrade.core.membership.session import NodeState
+from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.replies import Done, Reply
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.holds import Hold

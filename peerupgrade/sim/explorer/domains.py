@@ -19,6 +19,7 @@ from collections.abc import Mapping
 from dataclasses import fields
 from enum import IntEnum
 from functools import cache
+from inspect import get_annotations
 from types import MemberDescriptorType
 from typing import Any
 
@@ -208,12 +209,17 @@ def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
         TypeError: a field can be compared in several ways, and the table does not say how.
     """
     names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
-    found = [(name, _domain_of(kind, name, str(kind.__annotations__[name]))) for name in names]
+    found = [(name, _domain_of(_declaring(kind, name), name)) for name in names]
     return tuple(one for one in found if one[1] is not Domain.IGNORED)
 
 
-def _domain_of(kind: type, name: str, annotation: str) -> Domain:
-    domain = _DOMAINS.get((kind, name))
+def _declaring(kind: type, name: str) -> type:
+    """Return the class that declares a field, which `kind` may have inherited."""
+    return next(base for base in kind.__mro__ if name in get_annotations(base))
+
+
+def _domain_of(kind: type, name: str) -> Domain:
+    domain, annotation = _DOMAINS.get((kind, name)), str(get_annotations(kind)[name])
     if domain is None and _AMBIGUOUS.intersection(re.findall(r"\w+", annotation)):
         raise TypeError(
             f"add {kind.__name__}.{name} ({annotation}) to the table in {__name__}: how does it"

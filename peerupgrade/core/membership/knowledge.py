@@ -1,0 +1,251 @@
+"""What a node knows about its own membership. Nothing here changes it.
+
+This is the lowest of the three layers of one machine: `following` acts on this knowledge, and
+`session` updates it from inputs and replies. A layer calls only those below it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from peerupgrade.core.membership.announcement import (
+    NO_ANNOUNCEMENT,
+    Announcement,
+)
+from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.membership.lease import Lease
+from peerupgrade.core.membership.persistence import Persistence
+from peerupgrade.core.membership.registration import (
+    Registration,
+)
+from peerupgrade.core.membership.switching import (
+    OperatingState,
+    incompatibility,
+    may_run_unconfirmed,
+)
+from peerupgrade.core.messages.effects import (
+    PersistedState,
+)
+from peerupgrade.core.messages.replies import (
+    Refused,
+    View,
+)
+from peerupgrade.core.messages.requests import (
+    Origin,
+    Request,
+)
+from peerupgrade.core.messages.timers import Timers
+from peerupgrade.core.model.chance import Rng
+from peerupgrade.core.model.member import Health, MembershipState
+from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
+from peerupgrade.core.model.rollout import TurnProgress, TurnStep
+from peerupgrade.core.model.versions import Version
+
+
+class NodeState(StrEnum):
+    """What a node is doing."""
+
+    STARTING = "starting"
+    STANDBY = "standby"
+    OPERATING = "operating"
+    SUSPENDED = "suspended"
+    REFUSED = "refused"
+    EXCLUDED = "excluded"
+    AWAY = "away"
+    STOPPED = "stopped"
+
+
+@dataclass(slots=True)
+class Knowledge:
+    """The state of a membership. Other machines may read its public attributes, not write them."""
+
+    config: NodeConfig
+    disk: Persistence
+    rng: Rng
+    timers: Timers
+    state: NodeState = NodeState.STARTING
+    reason: str = "it has not been admitted yet"
+    rule: str = ""  # by which the store does not let it operate
+    refusal: Refused | None = None
+    view: View | None = None
+    failure: str = ""  # of a callback or of the disk
+    contracted: str = ""  # the revision that has removed something from a database too early
+    health: Health | None = None  # of this node's program; None: it is not monitored
+    preparation: TurnProgress | None = None  # the latest of this start, for a rollout
+    epoch_seen: int = 0  # the highest epoch that this node knows
+    store_failure: str = ""  # why the last request failed
+    store_failed_s: float | None = None  # since when requests have failed
+    now_s: float = 0.0  # of the input being handled
+    state_since_s: float = 0.0
+    lease: Lease = field(init=False)
+    switch: OperatingState = field(default_factory=OperatingState)
+    registration: Registration = field(default_factory=Registration)
+    announcement: Announcement = NO_ANNOUNCEMENT
+    peer_record: ClusterRecord | None = None  # by gossip, before an ephemeral node was admitted
+    _stale: bool = True  # whether `view` must be read again
+    _calls: int = 0
+    _pending: Request | None = None
+    _retries: int = 0
+    _stop: bool | None = None  # while stopping: whether to leave the cluster
+
+    def __post_init__(self) -> None:
+        self.lease = Lease(self.config.lease_s, self.timers)
+
+    @property
+    def persisted_state(self) -> PersistedState:
+        """The state that is on disk."""
+        return self.disk.saved
+
+    @property
+    def operating(self) -> Version | None:
+        """The version that this node operates at; None while it does not operate."""
+        return self.switch.version
+
+    @property
+    def provisional(self) -> Version | None:
+        """The version whose provisional behaviour is on as well, during a probation."""
+        return self.switch.provisional
+
+    @property
+    def registered(self) -> bool:
+        """True while the store has this process as a member."""
+        return self.registration.registered and self._stop is None
+
+    @property
+    def member_state(self) -> MembershipState:
+        """The membership state by the store's last reply and this node's own decisions."""
+        return self.registration.member_state
+
+    @property
+    def saving(self) -> bool:
+        """True while state is being written to disk."""
+        return self.disk.wanted is not None
+
+    @property
+    def is_in_upgrade(self) -> bool:
+        """True during the steps of the node's upgrade in which it must not serve (R26)."""
+        progress = self.disk.newest.turn_progress
+        return progress is not None and progress.is_out_of_service
+
+    @property
+    def is_out_of_service(self) -> bool:
+        """True once the node does not operate and the store has recorded that (R26)."""
+        reported = self.registration.reported.membership is MembershipState.AWAY
+        return (
+            reported
+            and self.registration.member_state is MembershipState.AWAY
+            and self.operating is None
+        )
+
+    @property
+    def _may_run_unconfirmed(self) -> bool:
+        if self.state is not NodeState.STARTING:
+            return False
+        if self.peer_record is not None:
+            return not incompatibility(self.config, self.peer_record)
+        return may_run_unconfirmed(self.config, self.persisted_state, self.newest_record)
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """True while the program runs beside a node that no store has confirmed since its start."""
+        return self.switch.last is not None and self._may_run_unconfirmed
+
+    @property
+    def is_program_kept(self) -> bool:
+        """True while the program may go on during the node's upgrade (R42).
+
+        No raise passes a member that is away, but one may have begun before. A task, such as a
+        reboot, needs the program to have ended.
+        """
+        progress, known = self.disk.newest.turn_progress, self.persisted_state.record
+        is_told = self.switch.switching is None and not self.switch.failures
+        if self.state is not NodeState.AWAY or not self.is_in_upgrade or not is_told:
+            return False
+        if progress is None or progress.task not in ("", TurnStep.RESTART):
+            return False
+        newest = self.newest_record
+        if known is None or newest is None:
+            return False
+        if self.switch.has_operated:  # the raise that the program was told of
+            return newest.raised_revision == self.switch.raised_revision  # mutant: R42
+        return known.acting == newest.acting  # an earlier agent has told it, and this one checks
+
+    @property
+    def is_patient(self) -> bool:
+        """True if the node waits for its store however long that takes, because a program runs."""
+        starting = self.state is NodeState.STARTING
+        may_serve = self.config.ephemeral and self.store_failed_s is not None
+        return not starting or self.config.continues or may_serve or self._may_run_unconfirmed
+
+    @property
+    def _confirmed_release(self) -> Version | None:
+        """The installed version to persist as that of a member; None: the store must decide."""
+        known, registration = self.disk.newest.confirmed, self.registration
+        if self.state is NodeState.STARTING or not self.config.may_start_unconfirmed:
+            return known
+        if self._stop or not registration.registered:  # mutant: R20 left
+            return None
+        if registration.member_state is MembershipState.STANDBY:
+            return None
+        settled = self.operating is not None and not registration.admit_again
+        return self.config.installed if settled else known
+
+    @property
+    def incarnation(self) -> int:
+        """The incarnation on disk."""
+        return self.persisted_state.incarnation
+
+    @property
+    def newest_incarnation(self) -> int:
+        """The newest incarnation, possibly not on disk yet. Other nodes know this start by it."""
+        return self.disk.newest.incarnation
+
+    @property
+    def record(self) -> ClusterRecord | None:
+        """The record on disk, or else the one read from the store."""
+        return self.persisted_state.record or (self.view.record if self.view else None)
+
+    @property
+    def newest_record(self) -> ClusterRecord | None:
+        """The newest known record, including one that this node may not apply."""
+        known, view = self.record, self.view
+        if view is None or view.record is None or not view.verified or known is None:
+            return known
+        return view.record if is_same_and_newer(view.record, known) else known
+
+    @property
+    def record_for_gossip(self) -> ClusterRecord | None:
+        """The record with which gossip compares those of others; None: it can bring none yet.
+
+        A member that does not serve saves no record, but its operators want to see the newest.
+        """
+        if self.registration.member_state is MembershipState.SERVING:
+            return self.persisted_state.record
+        record = self.newest_record
+        return record if record is not None and self.accepts_record(record) else None
+
+    @property
+    def origin(self) -> Origin | None:
+        """The origin of this node's writes to shared data (R8); None while it may not write."""
+        record, operating = self.persisted_state.record, self.operating
+        if not self.registration.registered or operating is None or record is None:
+            return None
+        # During a switch the node still writes under its previous version, which the store refuses.
+        switching = record.acting != operating
+        return Origin(
+            self.config.id,
+            self.incarnation,
+            record.generation,
+            self.switch.raised_revision if switching else record.raised_revision,
+        )
+
+    def accepts_record(self, record: ClusterRecord) -> bool:
+        """True if the record belongs to the store that admitted this node (R24)."""
+        known = self.record
+        return (
+            bool(record.identity)
+            and record.verification == self.registration.confirmed
+            and known is not None
+            and record.generation == known.generation
+        )
