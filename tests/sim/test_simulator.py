@@ -95,6 +95,7 @@ def test_seeds_that_once_failed(seed, what):
         (5002422, "after a wipe, a node of an abandoned cluster was the first to return"),
         (72942, "a node that left twice, the second time under an older incarnation"),
         (43002688, "operators installed by hand again and again, and never read the refusal"),
+        (49000223, "a slot that no replica had confirmed was judged when its owner asked again"),
         (43000611, "a node wakes up with a slot that was wiped from a store with a replica"),
     ],
 )

@@ -8,6 +8,7 @@ from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Operate
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Exclude, ReturnSlot, SlotOutcome, TakeSlot
+from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -33,7 +34,6 @@ class RolloutCheck:
         ready: node -> its last preparation that has succeeded.
         ran_task: node -> the turn in which it has last run a task.
         had: rollout -> node -> its token, and what was installed before the rollout changed that.
-        granted: members for which a script has got a slot, and has not returned it.
         untried: machine -> the turn and the release that it has installed beside the serving one.
         has_lost_slots: whether the store has ever lost writes that may have included slots.
     """
@@ -45,14 +45,13 @@ class RolloutCheck:
     ready: dict[str, str] = field(default_factory=dict)
     ran_task: dict[str, str] = field(default_factory=dict)
     had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
-    granted: set[str] = field(default_factory=set)
     untried: dict[str, tuple[str, Version]] = field(default_factory=dict)
     has_lost_slots: bool = False
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
         """Check an event."""
-        if isinstance(what, observed.StoreServed) and isinstance(what.reply, Done):
-            self._check_slot_of_script(what)
+        if isinstance(what, observed.StoreServed):
+            self._check_slot_of_script(world, what)
         match what:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 self.down.discard(machine.name)
@@ -85,15 +84,14 @@ class RolloutCheck:
             case _:
                 pass
 
-    def _check_slot_of_script(self, served: observed.StoreServed) -> None:
+    def _check_slot_of_script(self, world: Kernel, served: observed.StoreServed) -> None:
+        """Judge a slot when it is written. Its owner gets it again whenever it asks again."""
         state = served.store.state
-        match served.request:
-            case TakeSlot(id=name, token="") if name in state.members and name not in self.granted:
-                self.granted.add(name)
+        match served.request, served.reply:
+            case TakeSlot(id=name, token=""), _ if _was_just_taken(world, served.store, name):
                 members = state.members.values()
                 require(invariants.slot_is_affordable(state.members[name], members, BUDGET))
-            case ReturnSlot(id=name, token="", outcome=outcome):
-                self.granted.discard(name)
+            case ReturnSlot(id=name, token="", outcome=outcome), Done():
                 if outcome is SlotOutcome.UP and state.members[name].health is not None:
                     self.coverage.note("S37")
                     require(invariants.returned_when_healthy(state.members[name]))
@@ -208,6 +206,12 @@ class RolloutCheck:
             if not world.config.gossip_s:  # with gossip, silent members are not waited for
                 require(invariants.all_have_prepared(rollout, turn, members, ready))
             require(invariants.only_healthy_upgraded(rollout, turn, members, upgraded))
+
+
+def _was_just_taken(world: Kernel, store: SimStore, name: str) -> bool:
+    last = store.state.history[-1] if store.state.history else {}
+    entry = (last.get("kind"), last.get("inputs"), last.get("at_ms"))
+    return entry == (HistoryKind.SLOT_TAKEN, name, str(store.now_ms(world.agenda.now_s)))
 
 
 def _is_member(world: Kernel, machine: Machine) -> bool:
