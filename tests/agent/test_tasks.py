@@ -114,8 +114,8 @@ async def test_a_task_can_declare_that_it_reboots(step_of):
     await stays_drained(step_of("patch-all", reboot_tasks=("work",))[0])
     with pytest.raises(ConfigError, match="failed with status 1"):
         await step_of("patch-all", status=1, reboot_tasks=("work",))[0](CONTEXT)
-    with pytest.raises(ConfigError, match="'wrok', which is not a task"):
-        step_of("patch-all", reboot_tasks=("wrok",))
+    with pytest.raises(ConfigError, match="'patch', which is not a task"):
+        step_of("patch-all", reboot_tasks=("patch",))
 
 
 @pytest.mark.parametrize("status", [0, -15])

@@ -50,7 +50,7 @@ def test_the_scripts_pass_the_linter():
 
 @needs_linter
 def test_the_linter_finds_a_misspelt_name():
-    assert "(W113)" in str(warnings_about("return recrod.epoch\n"))
+    assert "(W113)" in str(warnings_about("return recordd.epoch\n"))
 
 
 def test_conditions_are_found_but_not_in_comments_and_strings():
