@@ -217,6 +217,8 @@ class Operations:
         blockers = self._local_blockers(failure, live, now_ms)
         gossip = self.gossip()
         if snapshot is not None:
+            if not self.core.config.joins:
+                blockers = _for_visitor(blockers, snapshot)
             unreachable = gossip.unreachable if gossip is not None else ()
             found = find_blockers(snapshot, now_ms, unreachable)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
@@ -494,6 +496,21 @@ class Operations:
             some = sort_naturally(able)[:_HINTED_MAX]
             hint = f"ask a node that has them: --node {' or --node '.join(some)}"
         return RefusedError(f"node {self._name!r} {reason}", rule=Rule.NO_CODECS, hint=hint)
+
+
+def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
+    """Correct the blockers of a node that cannot be master, and may be the only one that runs.
+
+    A cluster without members, such as a service that is scaled to zero, needs no master.
+    """
+    corrected = []
+    for one in own:
+        if one.code is not node_reasons.no_master.code:
+            corrected.append(one)
+        elif snapshot.members:
+            action = f"if no node runs, start one; otherwise {one.action}"
+            corrected.append(replace(one, action=action))
+    return corrected
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:

@@ -210,6 +210,20 @@ async def test_commands_need_only_the_store(platform):
         await page.communicate()
 
 
+async def test_a_service_that_is_scaled_to_zero_needs_no_action(platform):
+    await (await platform.start(OLD)).stop()
+    code, output = await platform.command("why")
+    assert code == ExitCode.OK, output
+    await (await platform.start(OLD)).kill()
+    await platform.shows("why", "if no node runs, start one")
+
+
+async def test_a_command_says_once_that_the_store_is_down(platform):
+    await platform.store.stop()
+    code, output = await platform.command("status")
+    assert (code, output.count("cannot connect")) == (ExitCode.UNAVAILABLE, 1)
+
+
 async def test_an_ephemeral_agent_is_a_sidecar(platform, tmp_path):
     home, port = tmp_path / "home", free_port()
     home.mkdir()

@@ -4,6 +4,7 @@ Annotations are not postponed here, because cyclopts would resolve them in the m
 """
 
 import asyncio
+import logging
 from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
@@ -156,6 +157,8 @@ def visit(store: str, cluster: str) -> "Visitor":
     """Start the node of this process that answers for a store; it ends with the process."""
     from peerupgrade.runtime.visitor import Visitor  # other commands need not load the runtime
 
+    # The command reports a store that fails, so the warnings of the connections would repeat it.
+    logging.getLogger("peerupgrade.adapters").addHandler(logging.NullHandler())
     visitor = Visitor(store, cluster or "default")
     visitor.start_in_thread()
     return visitor
