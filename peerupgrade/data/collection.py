@@ -96,6 +96,7 @@ class Access:
         keeps_types: tells whether all members can read the types of `data.types`.
         catch_up: waits briefly until the node can write again, and returns whether another attempt
             makes sense. It gets the refused origin and the reason; None if nothing was sent.
+        obstacle: returns why the node may not write now; "" if it does not know.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
@@ -104,6 +105,7 @@ class Access:
     parse: Callable[[str], Version] = parse_version
     keeps_types: Callable[[], bool] = lambda: True
     catch_up: Callable[[Origin | None, str], Awaitable[bool]] = _never
+    obstacle: Callable[[], str] = lambda: ""
 
 
 class Collection:
@@ -350,7 +352,9 @@ class Collection:
     def _writer(self) -> tuple[Origin, Version]:
         writer = self._access.current_writer()
         if writer is None:
-            raise StaleVersionError("the node does not operate now", hint=_RETRY)
+            obstacle = self._access.obstacle()
+            why = f" ({obstacle})" if obstacle else ""
+            raise StaleVersionError(f"the node does not operate now{why}", hint=_RETRY)
         return writer
 
     def _record(self, key: str, stored: StoredRecord) -> Record:

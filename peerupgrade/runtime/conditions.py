@@ -20,7 +20,7 @@ from peerupgrade.core.node import NodeCore
 from peerupgrade.core.refusals import other_store_error, refusal_error, version_message
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.failed_start import late_rollback, stuck_verification
+from peerupgrade.runtime.failed_start import downgrade_command, late_rollback, stuck_verification
 from peerupgrade.runtime.waiters import Waiters, finishes_within
 
 _log = logging.getLogger("peerupgrade")
@@ -89,7 +89,7 @@ class NodeConditions:
                 return
         gossiping = self._core.gossiping
         if membership.store_failed_s is not None and is_available():
-            if gossiping is not None and gossiping.join:
+            if membership.peer_record is not None or (gossiping is not None and gossiping.join):
                 left_s = membership.store_failed_s + _PEERS_S - self._ports.clock.now_s()
                 await finishes_within(self._until(self._may_serve), left_s)
         elif membership.operating is None and membership.refusal is not None:
@@ -128,6 +128,9 @@ class NodeConditions:
         if membership.operating is None and config.joins and config.has_own_program:
             if config.ephemeral and membership.refusal is not None and is_held_out(membership):
                 trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
+                if membership.rule == Rule.INSTALLED_BELOW_ACTING:
+                    command = downgrade_command(config, self._cluster)
+                    trouble += f"; or return to this release, if that is still safe: {command}"
             elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
                 trouble = f"serves without its store: {membership.store_failure}"
         if trouble and trouble != self._trouble and not self.is_stopping:

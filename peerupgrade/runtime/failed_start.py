@@ -28,11 +28,16 @@ def stuck_verification(snapshot: Snapshot, name: str) -> UnavailableError | None
     )
 
 
+def downgrade_command(config: NodeConfig, cluster: str) -> str:
+    """Return the command that lets the release of a node return."""
+    return f"peerupgrade downgrade start {config.installed} --cluster {cluster} --store URL"
+
+
 def late_rollback(
     error: RefusedError, snapshot: Snapshot, config: NodeConfig, cluster: str
 ) -> RefusedError:
     """Return the refusal of an older release with the command that would admit it."""
-    command = f"peerupgrade downgrade start {config.installed} --cluster {cluster} --store URL"
+    command = downgrade_command(config, cluster)
     found = "; ".join(one.evidence for one in obstacles(snapshot, config.installed))
     way_back = f"to return to this release, run: {command}"
     if found:

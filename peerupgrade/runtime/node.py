@@ -35,7 +35,13 @@ from peerupgrade.core.explain.notifications import USUAL_EVENTS
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Probing, Supervision
-from peerupgrade.core.membership.serving import UNKNOWN, last_behaviour, serving_behaviour
+from peerupgrade.core.membership.serving import (
+    UNKNOWN,
+    is_held_out,
+    last_behaviour,
+    serving_behaviour,
+)
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import DetailsChanged, Resign, SetAway, Stop
 from peerupgrade.core.messages.replies import Reply
@@ -54,6 +60,7 @@ from peerupgrade.runtime.conditions import NodeConditions
 from peerupgrade.runtime.connections import Connect, open_ports, place_of
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.event_log import Events
+from peerupgrade.runtime.fork_memory import ForkMemory
 from peerupgrade.runtime.lifetime import NodeThread, StopAtEnd
 from peerupgrade.runtime.notifier import Notifier
 from peerupgrade.runtime.operations import Operations
@@ -70,7 +77,7 @@ from peerupgrade.runtime.serving import Listening, serve
 from peerupgrade.runtime.startup import Startup
 from peerupgrade.runtime.version_reader import VersionReader, supported
 from peerupgrade.runtime.waiters import Waiters, finishes_within
-from peerupgrade.secrecy import keep_secret
+from peerupgrade.secrecy import keep_secret, masked
 from peerupgrade.settings import Settings, WorkerSettings, check_name
 
 log = logging.getLogger("peerupgrade")
@@ -149,6 +156,7 @@ class Node(OldNode):
         self._stop_at_end: StopAtEnd | None = None
         self._thread: NodeThread | None = None
         self._forking = threading.Lock()
+        self._fork_memory = ForkMemory() if settings.ephemeral else None
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -200,6 +208,8 @@ class Node(OldNode):
         connecting = self._connect(self.settings, *more)
         ports, links = await self._resources.enter_async_context(connecting)
         core = await self._make_core(ports, has_startup=has_startup)
+        if self._fork_memory is not None and (told := self._fork_memory.recall()):
+            core.membership.receive_peer_record(told)  # it has no effects before the start
         driver = Driver(core, ports, self._application, self._after_input)
         operations = Operations(
             cluster=self.settings.cluster,
@@ -693,6 +703,7 @@ class Node(OldNode):
                 self._parse,
                 self._keeps_types,
                 self._catch_up,
+                self._write_obstacle,
             )
             collections[name] = Collection(name, access)
         collections[name].formats.is_plain |= plain
@@ -706,6 +717,10 @@ class Node(OldNode):
         if not self._is_running:
             return False
         return await self._inside(parts.conditions.wait_writable(refused, reason))
+
+    def _write_obstacle(self) -> str:
+        membership = self._parts.core.membership
+        return masked(membership.store_failure) or membership.reason
 
     def _keeps_types(self) -> bool:
         record = self._started.core.membership.record if self._started is not None else None
@@ -888,7 +903,16 @@ class Node(OldNode):
                 self._note_types(record.level >= TYPES_LEVEL)
         if self._started is not None:
             self._started.conditions.log_trouble()
+            self._tell_later_workers(self._started.core.membership)
         self._waiters.notify()
+
+    def _tell_later_workers(self, membership: Membership) -> None:
+        if self._fork_memory is None:
+            return
+        if membership.operating is not None:
+            self._fork_memory.keep(membership.record)
+        elif is_held_out(membership):
+            self._fork_memory.keep(None)
 
     def _note_types(self, keeps_types: bool) -> None:
         """Log the moment from which values keep their types; no canary can show its effect."""

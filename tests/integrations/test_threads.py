@@ -19,17 +19,22 @@ pytestmark = pytest.mark.asyncio
 
 
 @pytest_asyncio.fixture
-async def older(tmp_path, monkeypatch):
+async def store(tmp_path):
+    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
+        yield server
+
+
+@pytest_asyncio.fixture
+async def older(store, tmp_path, monkeypatch):
     """A node without the change "cents", beside the programs of the guide."""
     for name in ("upgrades", "django_wsgi", "celery_app"):
         (tmp_path / f"{name}.py").write_text(programs()[name])
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
-    async with EmbeddedServer(tmp_path / "store", tcp=True) as store:
-        monkeypatch.setenv("REDIS_URL", store.url)
-        given = {"store": store.url, "ephemeral": True, "quarantine_s": 0}
-        async with peerupgrade.Node(peerupgrade.Settings(changes=["note-titles"], **given)) as node:
-            yield node
+    monkeypatch.setenv("REDIS_URL", store.url)
+    given = {"store": store.url, "ephemeral": True, "quarantine_s": 0}
+    async with peerupgrade.Node(peerupgrade.Settings(changes=["note-titles"], **given)) as node:
+        yield node
 
 
 @asynccontextmanager
@@ -92,3 +97,59 @@ async def test_a_store_that_was_stopped_in_order_needs_no_quarantine(tmp_path):
         async with asyncio.timeout(120):
             assert await python(code, XDG_STATE_HOME=str(tmp_path)) == "1.0\n"
         await eventually(lambda: asyncio.to_thread(lambda: any(tmp_path.rglob("stopped-in-order"))))
+
+
+FORKS_IN_AN_OUTAGE = """
+import asyncio, os, signal, sys
+from upgrades import node
+
+seen = []
+node.on_acting(lambda version, previous: seen.append(os.getpid()))
+
+async def work():
+    async with node, node.guard() as version:
+        print(version, node.is_active("note-titles"), node.is_active("cents"), os.getpid() in seen)
+
+def work_beside_thread():
+    with node.guard_sync() as version:
+        print(version, node.is_active("note-titles"), node.is_active("cents"), os.getpid() in seen)
+    node.stop_thread()
+
+has_thread = sys.argv[1] == "thread"
+if has_thread:
+    node.start_in_thread()
+for _ in sys.stdin:
+    if not os.fork():
+        try:
+            work_beside_thread() if has_thread else asyncio.run(work())
+        except Exception as error:
+            print(error)
+        os._exit(0)
+    os.wait()
+"""
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+@pytest.mark.parametrize("kind", ["thread", "loop"])
+async def test_a_worker_that_is_forked_in_an_outage_keeps_the_answers(
+    store, tmp_path, kind, has_restarted
+):
+    """As under `gunicorn --preload --max-requests`; with a loop, the parent runs no node."""
+    (tmp_path / "upgrades.py").write_text(programs()["upgrades"])
+    given = {"store": store.url, "ephemeral": True, "quarantine_s": 0, "lease_s": 600}
+    async with peerupgrade.Node(peerupgrade.Settings(changes=["note-titles"], **given)) as older:
+        server = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-u", "-c", FORKS_IN_AN_OUTAGE, kind),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            cwd=tmp_path,
+            env=os.environ | {"REDIS_URL": store.url},
+        )
+        server.stdin.write(b"fork\n")
+        before = await server.stdout.readline()
+        await older.kill()  # a store that restarts waits for the end of its lease
+    await store.stop()
+    if has_restarted:
+        await store.start()
+    after, _ = await server.communicate(b"fork\n")
+    assert before == after == b"note-titles True False True\n"

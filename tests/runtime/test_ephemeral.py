@@ -8,6 +8,7 @@ import peerupgrade
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.raising.bake import EndBake
+from peerupgrade.runtime.fork_memory import ForkMemory
 from peerupgrade.testing import rolling
 
 OLD, NEW = ["titles"], ["titles", "cents"]
@@ -97,7 +98,7 @@ async def test_gates_keep_their_answers_through_ten_minutes_without_a_store(clus
     for _ in range(60):
         await cluster.advance(seconds=10)
         assert (await answers(new, "titles"), await answers(new)) == (True, False)
-    with pytest.raises(peerupgrade.StaleVersionError):
+    with pytest.raises(peerupgrade.StaleVersionError, match="store is down"):
         await cluster.programs["new"].put("a", 1)
     cluster.store.down = False
     if end != "returns":
@@ -126,6 +127,20 @@ async def test_a_node_that_starts_without_a_store_never_guesses(cluster, caplog)
     assert await answers(new, "titles", fallback=False)
 
 
+async def test_a_new_worker_does_not_wait_for_a_restarted_store(cluster, monkeypatch):
+    record = (await start(cluster, "killed", NEW)).status().record
+    monkeypatch.setattr(ForkMemory, "recall", lambda _self: record)
+    await cluster.crash("killed")
+    cluster.store.restart()
+    now_s = asyncio.get_running_loop().time
+    began_s = now_s()
+    worker = await start(cluster, "worker", NEW)
+    assert await answers(worker)
+    assert now_s() - began_s < 1
+    await cluster.advance(minutes=1)
+    await cluster.programs["worker"].put("a", 1)
+
+
 async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cluster, caplog):
     await start(cluster, "new", NEW)
     cluster.store.down = True
@@ -135,6 +150,7 @@ async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cl
     with pytest.raises(peerupgrade.SuspendedError):
         await answers(old, "titles", fallback=True)
     assert "installed titles, the cluster acts at cents" in caplog.text
+    assert "peerupgrade downgrade start titles --cluster" in caplog.text
     await cluster.downgrade("titles")
     await cluster.advance(seconds=3)
     assert await answers(old, "titles")

@@ -240,10 +240,16 @@ class Following(Knowledge):
         probation = record.probation
         return self.switch.behave(probation.version if probation is not None else None)
 
+    @property
+    def _is_told_before_verification(self) -> bool:
+        """True if a peer has told the version while the store may wait a whole lease (R53)."""
+        return self.peer_record is not None and self.view is not None and not self.view.verified
+
     def _prepare_unconfirmed(self) -> list[Effect]:
         """Run the callbacks for the last known version, if the program may run unconfirmed."""
         record, last = self.persisted_state.record or self.peer_record, self.switch.last
-        if self.store_failed_s is None or self.switch.switching is not None:
+        is_waiting = self.store_failed_s is not None or self._is_told_before_verification
+        if not is_waiting or self.switch.switching is not None:
             return []
         if not self._may_run_unconfirmed or record is None or record.acting is None:
             return []

@@ -82,7 +82,7 @@ class Knowledge:
     switch: OperatingState = field(default_factory=OperatingState)
     registration: Registration = field(default_factory=Registration)
     announcement: Announcement = NO_ANNOUNCEMENT
-    peer_record: ClusterRecord | None = None  # by gossip, before an ephemeral node was admitted
+    peer_record: ClusterRecord | None = None  # from a peer, before an ephemeral node was admitted
     _stale: bool = True  # whether `view` must be read again
     _calls: int = 0
     _pending: Request | None = None

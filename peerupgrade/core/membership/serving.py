@@ -56,7 +56,8 @@ def is_returning(membership: Membership, now: float) -> bool:
     An operation should wait for that, instead of failing or using an outdated version.
     """
     is_undecided = membership.state in _UNCONFIRMED_STATES and not is_held_out(membership)
-    is_in_vain = membership.config.ephemeral and membership.store_failed_s is not None
+    lacks_store = membership.store_failed_s is not None or membership.is_unconfirmed
+    is_in_vain = membership.config.ephemeral and lacks_store
     return is_undecided and not is_in_vain and now < membership.lease.returns_until_s
 
 

@@ -256,6 +256,8 @@ class Membership(Following):
         effects += self.save_known_record()
         if self.view is not None and self.view.verified:
             effects += self._adopt_acting_version()
+        elif self._is_told_before_verification and not self.failure:  # a timer repeats a failure
+            effects += self._prepare_unconfirmed()
         lease = self.lease.set_timers(now) if self.registration.registered else []
         return left_behind + effects + lease + self.request_next(now)
 
