@@ -113,7 +113,8 @@ class NodeConditions:
         while not await finishes_within(self._until(is_decided), None if patient else timeout_s):
             is_starting = membership.state is NodeState.STARTING
             snapshot = await self._snapshot() if is_starting else None
-            if snapshot and (stuck := stuck_verification(snapshot, membership.config.id)):
+            name = membership.config.id
+            if snapshot and (stuck := stuck_verification(snapshot, name, self._cluster)):
                 raise stuck
         if not self._may_serve():
             raise self._below_acting_error()

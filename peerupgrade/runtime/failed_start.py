@@ -9,7 +9,7 @@ from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.errors import RefusedError, UnavailableError
 
 
-def stuck_verification(snapshot: Snapshot, name: str) -> UnavailableError | None:
+def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> UnavailableError | None:
     """Return an error if the store stays unverified until an operator acts; otherwise None.
 
     A quarantine and a lease end by themselves, but a dead member without a lease never attaches.
@@ -24,7 +24,7 @@ def stuck_verification(snapshot: Snapshot, name: str) -> UnavailableError | None
         f"node {name!r} cannot join, because the store has restarted and is not verified:"
         f" {'; '.join(one.evidence for one in stuck)}",
         hint=f"start {stuck[0].subject} again; or, if it is gone for good: peerupgrade exclude"
-        f" {stuck[0].subject} --confirm-stopped --reason gone --store URL",
+        f" {stuck[0].subject} --confirm-stopped --reason gone --cluster {cluster} --store URL",
     )
 
 

@@ -214,6 +214,7 @@ async def test_a_service_that_is_scaled_to_zero_needs_no_action(platform):
     await (await platform.start(OLD)).stop()
     code, output = await platform.command("why")
     assert code == ExitCode.OK, output
+    assert re.search(r"^master +none", (await platform.command("status"))[1], re.MULTILINE)
     await (await platform.start(OLD)).kill()
     await platform.shows("why", "if no node runs, start one")
 

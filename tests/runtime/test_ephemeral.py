@@ -141,6 +141,15 @@ async def test_a_new_worker_does_not_wait_for_a_restarted_store(cluster, monkeyp
     await cluster.programs["worker"].put("a", 1)
 
 
+async def test_a_start_behind_a_dead_member_names_the_whole_command(cluster):
+    await cluster.start("dead", "1.0", cluster="shop")
+    await cluster.crash("dead")
+    cluster.store.restart()
+    command = "exclude dead --confirm-stopped --reason gone --cluster shop --store URL"
+    with pytest.raises(peerupgrade.UnavailableError, match=command):
+        await cluster.start("next", "1.0", cluster="shop")
+
+
 async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cluster, caplog):
     await start(cluster, "new", NEW)
     cluster.store.down = True

@@ -185,7 +185,8 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str
     if cluster.data_pause is not None:
         yield "paused", f"conversion: {descriptions.hold_text(cluster.data_pause, now_ms)}"
     yield "settled", yes_no(cluster.settled)
-    yield "master", f"{plain(cluster.master)} (epoch {cluster.epoch})"
+    master = "none" if cluster.member_count == 0 else plain(cluster.master)  # the last one has left
+    yield "master", f"{master} (epoch {cluster.epoch})"
     yield from _upgrade_lines(cluster, now_ms)
     if upgrade.rollout is not None:
         yield "rollout", f"{goal_text(upgrade.rollout)}: {short_progress(upgrade.rollout)}"
