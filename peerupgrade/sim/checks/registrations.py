@@ -33,6 +33,7 @@ class Registrations:
         excluded: token and incarnation of every start that was excluded.
         losses: how often the store has lost writes.
         forgotten: registrations that it lost or replaced, each with the number of losses by then.
+        replaced: those of them that another start has taken over, perhaps in a copied machine.
         left: name and incarnation of every start that left by itself.
         late: registrations that came back only after a later loss, each with the time until which
             the cluster may be past that node.
@@ -43,6 +44,7 @@ class Registrations:
     left: set[tuple[str, int]] = field(default_factory=set)
     losses: int = 0
     forgotten: dict[tuple[str, int], int] = field(default_factory=dict)
+    replaced: set[tuple[str, int]] = field(default_factory=set)
     late: dict[tuple[str, int], float] = field(default_factory=dict)
 
     def writes_lost(self, store: SimStore) -> None:
@@ -75,6 +77,7 @@ class Registrations:
             case Admit(id=name), Admitted(incarnation=incarnation):
                 if name in self.members:  # a copy of a running node takes its place
                     self.forgotten.setdefault((name, self.members[name]), self.losses)
+                    self.replaced.add((name, self.members[name]))
                 self._registered(name, incarnation)
             case Attach(member=member), Attached(incarnation=incarnation):
                 self._attached(store, member, incarnation)
@@ -126,13 +129,15 @@ class Registrations:
                 yield machine
 
     def is_cut_off(self, world: Kernel, node: OperatingNode) -> bool:
-        """True for a node of policy freeze that the store has forgotten, and that cannot learn it.
+        """True for a node that the store has forgotten, and that cannot learn it.
 
-        It suspends as soon as it learns.
+        It suspends as soon as it learns. After a loss, the quarantine outlasts a lease, so such a
+        node is no exception. But nothing waits for the lease of an ephemeral node, nor for that of
+        a node whose copy has started: to the store, the copy is a restart.
         """
-        if world.config.lease_s and not world.config.bake_s:  # no quarantine awaits ephemeral nodes
-            return False
         registered = (node.id, node.start[1])
+        if world.config.lease_s and not world.config.bake_s and registered not in self.replaced:
+            return False
         if registered not in self.forgotten:
             return world.agenda.now_s < self.late.get(registered, 0.0)
         (machine,) = (
