@@ -16,7 +16,7 @@ from random import Random
 
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.model.checks import Check
-from peerupgrade.sim.faults import FAULTS, FIRST_FAULTS, LATER_FAULTS, Injection
+from peerupgrade.sim.faults import FAULTS, FIRST_FAULTS, GIVEN_UP, LATER_FAULTS, Injection
 from peerupgrade.sim.machines.kernel import WorldConfig
 from peerupgrade.sim.world import World
 
@@ -41,6 +41,14 @@ _PLATFORM_FAULTS = re.compile(
     "|program un|step before|messages|one node|pub/sub|store|replica|lock server|installed newer"
     "|release skip|left and|master res|hold|excluded by|downgraded|older release"
 )
+
+# Among all faults a rollout rarely gets as far as a takeover. So these seeds have only those faults
+# that concern it, and leave upgrades to rollouts.
+_TAKEOVERS = (17, 5)
+_TAKEOVER_FAULTS = re.compile(
+    "node (killed$|paused)|program un|messages|pub/sub|master res|rollout|member retried|step of"
+)
+_GIVEN_UP_S = (3.0, 12.0, 21.0, 30.0)
 
 START, UPGRADE = "node started", "node upgraded"
 
@@ -89,11 +97,17 @@ def draw_config(seed: int, nodes: int) -> WorldConfig:
     config = replace(config, prepares=prepares)
     if _is_platform(seed):
         config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
+    elif _is_about_takeovers(seed):
+        config = replace(config, takes_over=True)
     return config if writes else replace(config, before=(), migrations=())
 
 
 def _is_platform(seed: int) -> bool:
     return seed % _PLATFORMS[0] == _PLATFORMS[1]
+
+
+def _is_about_takeovers(seed: int) -> bool:
+    return seed % _TAKEOVERS[0] == _TAKEOVERS[1]
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
@@ -123,6 +137,12 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
     plan += list(_draw_later_faults(seed, len(plan)))
     if _is_platform(seed):
         return [one for one in plan if not one.is_fault or _PLATFORM_FAULTS.match(one.kind)]
+    if _is_about_takeovers(seed):
+        kept = [one for one in plan if one.kind == START or _TAKEOVER_FAULTS.match(one.kind)]
+        return kept + [
+            Happening(len(plan) + index, GIVEN_UP, at_s, rng.getrandbits(64))
+            for index, at_s in enumerate(_GIVEN_UP_S)
+        ]
     return plan
 
 

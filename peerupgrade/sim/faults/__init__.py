@@ -97,4 +97,10 @@ LATER_FAULTS: Mapping[str, Fault] = {
     "program refused a downgrade": operator_faults.refuse_downgrade,
 }
 
-FAULTS: Mapping[str, Fault] = {**FIRST_FAULTS, **LATER_FAULTS}
+GIVEN_UP = "takeover given up"  # never drawn: `seed_plan` puts it into some seeds
+
+FAULTS: Mapping[str, Fault] = {
+    **FIRST_FAULTS,
+    **LATER_FAULTS,
+    GIVEN_UP: operator_faults.give_up_a_takeover,
+}

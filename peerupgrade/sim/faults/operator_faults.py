@@ -12,6 +12,7 @@ from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import Downgrade
+from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
@@ -59,6 +60,7 @@ _REINSTALLS = 0.5  # probability that a downgrade includes the older version
 _BACK = 0.2  # probability that a rollout returns to the acting version
 _NEWER_LEVELS = 2  # protocol levels above that of this release
 _ASKS = 60  # how often an operator asks for a downgrade or a rollout before giving up
+_WATCHES = 50  # how often an operator looks for the moment to give up
 
 
 @on_a_machine
@@ -349,6 +351,32 @@ def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
     elif asks:
         fault.later(0.1, 1.0, partial(roll_out_spoiled, fault, asks - 1))
     return True
+
+
+def give_up_a_takeover(fault: Injection) -> bool:
+    """Start a rollout, and abort or skip while a release is about to take over from another.
+
+    That moment is so short that an abort at a random time almost never meets it.
+    """
+    _give_up_when_installed(fault, _WATCHES)
+    return True
+
+
+def _give_up_when_installed(fault: Injection, looks: int) -> None:
+    world, record = fault.world, fault.world.store.state.record
+    if record is not None and record.rollout is None:
+        roll_out(fault)
+    for machine in world.machines.values():
+        work = machine.disk.turn_progress
+        if work is not None and work.step is TurnStep.RESTART and not work.is_undoing:
+            fault.set_for_a_while(machine, "unhealthy", True, 0.7, 2.0)
+            if fault.rng.random() < 0.5:
+                abort_rollout(fault, rollback=False)
+            else:
+                world.command(commands.SkipNode(machine.name, "operator", now=_hurries(fault)))
+            return
+    if looks:
+        fault.later(0.1, 0.2, partial(_give_up_when_installed, fault, looks - 1))
 
 
 def pause_rollout(fault: Injection) -> bool:
