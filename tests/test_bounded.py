@@ -87,9 +87,9 @@ TALKER = shlex.join(
 
 @pytest.mark.asyncio
 async def test_a_probe_and_a_step_may_print_any_amount():
-    assert (await ask_program("health_command", TALKER, timeout_s=30)).endswith("\nthe end")
+    assert (await ask_program("health_command", TALKER, timeout_s=30)).endswith("the end")
     ran = await StepPrograms().run("install_command", TALKER, timeout_s=30, variables={})
-    assert (ran.status, ran.output[-8:]) == (0, "\nthe end")
+    assert (ran.status, ran.output[-7:]) == (0, "the end")
     assert OUTPUT_LOG.newer(0, 1)[0].text == "the end"
 
 

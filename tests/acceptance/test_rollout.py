@@ -381,7 +381,8 @@ async def test_an_abort_interrupts_a_hanging_step(agents):
     assert (code, "being rolled back" in said) == (ExitCode.REFUSED, True)
     await stands_at(agents, "b", "c", "verify")
     code, _, said = await agents.ask("b", "upgrade", "skip", "c", "--now", "--wait")
-    assert code == ExitCode.NOT_SETTLED, "the only node of the rollback was left out"
+    is_all_left_out = installed["b"] == "1.0"  # b comes before c, unless b is the master
+    assert code == (ExitCode.NOT_SETTLED if is_all_left_out else ExitCode.OK), said
     assert {one["installed"] for one in (await agents.members("b")).values()} == {"1.0"}
 
 

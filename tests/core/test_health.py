@@ -25,7 +25,7 @@ def prober(**changes):
     """Of a member that has told the store all it has to tell, but for its health."""
     timers = Timers()
     membership = Membership(
-        NodeConfig("a", V("1.0"), V("0")),
+        NodeConfig("a", V("1.0"), V("0"), has_own_program=False),
         Persistence(PersistedState("t", record=record()), Random(1), timers),
         Random(1),
         timers,

@@ -117,6 +117,7 @@ async def test_whoever_begins_to_watch_during_an_outage_sees_the_last_known_stat
             quarantine_s=0.1,
         )
         async with peerupgrade.Node(settings) as node:
+            await node.wait_settled("1.0")
             known = await node.operations.report()
             os.kill(server.pid, signal.SIGSTOP)
             try:
