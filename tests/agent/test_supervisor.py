@@ -215,7 +215,8 @@ async def started(tmp_path, settings, node):
 async def test_a_program_that_a_killed_agent_left_running_is_taken_over(tmp_path, change):
     settings, node = AgentSettings(run=RUN, run_stop_s=5.0), Away()
     killed = await started(tmp_path, settings, node)
-    pid = killed._run.process.pid
+    process = killed._run.process
+    pid = process.pid
     changed = AgentSettings(run=RUN.replace("60", "61")) if change == "command" else settings
     program, after = Supervisor(changed, tmp_path / "acting", _reads), Away()
     after.state = NodeState.STARTING
@@ -231,6 +232,7 @@ async def test_a_program_that_a_killed_agent_left_running_is_taken_over(tmp_path
     await program.stop()
     assert not psutil.pid_exists(pid) or psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
     killed.task.cancel()
+    await process.wait()  # or a later test is blamed for its unclosed transport
 
 
 async def test_a_program_runs_beside_an_unconfirmed_node(tmp_path):
