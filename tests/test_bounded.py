@@ -75,21 +75,22 @@ def test_trimmed_output_keeps_its_end_and_its_order():
         assert output.tail() == "before\nafter"
 
 
-# It prints 20 MB, waits until the agent has emptied its file, and prints a last line.
+# It prints 20 MB, waits until the agent has emptied its file, and prints a last line. What it
+# writes at the moment of emptying can be lost, so that line begins with a line break of its own.
 TALKER = shlex.join(
     [
         *(sys.executable, "-uc"),
         "import os, time\nprint(('x' * 999 + '\\n') * 20_000)\n"
-        "while os.fstat(1).st_size > 2**20: time.sleep(0.01)\nprint('the end')",
+        "while os.fstat(1).st_size > 2**20: time.sleep(0.01)\nprint('\\nthe end')",
     ]
 )
 
 
 @pytest.mark.asyncio
 async def test_a_probe_and_a_step_may_print_any_amount():
-    assert (await ask_program("health_command", TALKER, timeout_s=30)).endswith("the end")
+    assert (await ask_program("health_command", TALKER, timeout_s=30)).endswith("\nthe end")
     ran = await StepPrograms().run("install_command", TALKER, timeout_s=30, variables={})
-    assert (ran.status, ran.output[-7:]) == (0, "the end")
+    assert (ran.status, ran.output[-8:]) == (0, "\nthe end")
     assert OUTPUT_LOG.newer(0, 1)[0].text == "the end"
 
 
