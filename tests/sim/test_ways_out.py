@@ -215,6 +215,11 @@ def test_a_master_whose_commit_is_refused_backs_off_and_says_why(monkeypatch):
         scene.run(30.0)
         assert 5 < len(attempts) < 15
         assert ("commit_refused", "") in scene.awaited()
+        attempts.clear()
+        for _ in range(10):  # each change of the record lets the master decide again
+            scene.operate(SetFreezes(scene.record.revision, (), "frozen", "bob", ""))
+            scene.run(0.1)
+        assert len(attempts) <= 1
     assert scene.ended()
     assert (scene.acting, scene.awaited()) == ("2.0", [])
 

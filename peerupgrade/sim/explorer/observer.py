@@ -195,6 +195,8 @@ def _after_commit(
     judging.check_commit(before, record, held=held)
     if before.acting is not None and record.acting is not None and record.acting > before.acting:
         _check_raise(cluster, observer, record.acting, served.members)
+        if kind == DecisionKind.RAISED:
+            judging.require(invariants.last_node_is_judged(before, served.members))
     if kind != DecisionKind.COMPLETED:
         return observer
     completion = f"{record.acting}, {record.downgrades}"
