@@ -9,8 +9,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import ClassVar, Self
 
-from peerupgrade.described import Described
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.described import Described
+from peerupgrade.wording.secrecy import masked
 
 
 class ExitCode(IntEnum):

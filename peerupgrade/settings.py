@@ -1,7 +1,7 @@
 """Settings of a node, in one frozen dataclass.
 
 Names of durations end in `_s`: seconds. The agent also reads settings from a TOML file, from the
-environment and from options: see `peerupgrade.agent.configuration`.
+environment and from options: see `peerupgrade.agent.config.configuration`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 from msgspec import Meta
 
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
-from peerupgrade.declarations import PATH, Count, Seconds, about, check_all, declarations
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading.declarations import PATH, Count, Seconds, about, check_all, declarations
 
 _log = logging.getLogger("peerupgrade")
 

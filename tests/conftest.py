@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from peerupgrade import secrecy
 from peerupgrade.adapters.embedded.binary import available_servers
-from peerupgrade.agent.signals import release_signals
+from peerupgrade.agent.program.signals import release_signals
+from peerupgrade.wording import secrecy
 from tests.support.environment import allow_downloads, isolate
 from tests.support.programs import program
 from tests.support.server import close_late_connections

@@ -10,18 +10,18 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade import bounded
-from peerupgrade.agent.command_output import OUTPUT_BYTES_MAX, CommandOutput
-from peerupgrade.agent.command_runs import StepPrograms, ask_program
-from peerupgrade.agent.configuration import read_configuration
-from peerupgrade.agent.health_probes import fetch
-from peerupgrade.agent.output_log import OUTPUT_LOG
+from peerupgrade.agent.commands.command_output import OUTPUT_BYTES_MAX, CommandOutput
+from peerupgrade.agent.commands.command_runs import StepPrograms, ask_program
+from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.agent.output.output_log import OUTPUT_LOG
+from peerupgrade.agent.probes.health_probes import fetch
 from peerupgrade.api.certificates import ServerCertificate, client_context
 from peerupgrade.api.client import Client
 from peerupgrade.api.server import _signed
 from peerupgrade.api.structs.base import TEXT_MAX, Author
 from peerupgrade.api.tokens import read_tokens
 from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.reading import bounded
 
 READERS = {
     "settings": lambda path: read_configuration({}, path),

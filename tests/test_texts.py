@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 import peerupgrade
-from peerupgrade import texts
 from peerupgrade.adapters.keyring_file import KeyringFile
-from peerupgrade.agent.configuration import read_configuration
-from peerupgrade.agent.health_probes import running_version
-from peerupgrade.agent.installed_version import read_installed
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.probes.health_probes import running_version
+from peerupgrade.agent.probes.installed_version import read_installed
 from peerupgrade.api.tokens import read_tokens
 from peerupgrade.cli.options.strategy import ChosenStrategy
 from peerupgrade.errors import ConfigError
 from peerupgrade.fleet.clusters import read_fleet
+from peerupgrade.reading import texts
 from peerupgrade.runtime.version_reader import VersionReader, read_scheme
 from peerupgrade.settings import Settings
 from peerupgrade.wire.keyring import Key
@@ -27,17 +27,17 @@ OWN_FILES = {
     "adapters/embedded/shared.py": "the URL that the keeper has written",
     "adapters/keyring_file.py": "decodes the file with `texts` after a check of its mode",
     "adapters/redis/scripts.py": "Lua scripts",
-    "agent/descendants.py": "/proc",
-    "agent/health_probes.py": "/proc",
-    "agent/handover.py": "its record of a program",
-    "agent/missing_programs.py": "the first line of a program, as the kernel reads it",
-    "agent/output_log.py": "the log that it has written",
-    "agent/packages.py": "what Python has written about an environment",
-    "agent/command_runs.py": "the record of a running step",
-    "agent/reboots.py": "/proc",
-    "agent/shell_text.py": "scripts, as a shell reads them",
-    "agent/reload.py": "compares the file of tokens with itself",
-    "agent/tasks.py": "when the machine has started",
+    "agent/commands/descendants.py": "/proc",
+    "agent/probes/health_probes.py": "/proc",
+    "agent/program/handover.py": "its record of a program",
+    "agent/commands/missing_programs.py": "the first line of a program, as the kernel reads it",
+    "agent/output/output_log.py": "the log that it has written",
+    "agent/steps/packages.py": "what Python has written about an environment",
+    "agent/commands/command_runs.py": "the record of a running step",
+    "agent/upgrading/reboots.py": "/proc",
+    "agent/commands/shell_text.py": "scripts, as a shell reads them",
+    "agent/config/reload.py": "compares the file of tokens with itself",
+    "agent/upgrading/tasks.py": "when the machine has started",
     "agent/steps/environment_copy.py": "labels that it has written",
     "agent/steps/pip.py": "the marker of an installation, and what pip has written",
     "api/discovery.py": "files of running nodes",
@@ -52,8 +52,8 @@ OWN_FILES = {
     "ui/__init__.py": "the page in the package",
 }
 PLACES = (
-    "texts.py",
-    "bounded.py",
+    "reading/texts.py",
+    "reading/bounded.py",
     "demo/",
     "loadtest/",
     "sim/",
@@ -96,8 +96,8 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
         for place in OWN_FILES
         if {"read_text", "read_bytes"} & set(reads(ast.parse((root / place).read_text())))
     }
-    of_kernel = {"agent/descendants.py", "agent/reboots.py", "api/discovery.py"}
-    of_python = {"agent/packages.py", "testing/gates.py"}
+    of_kernel = {"agent/commands/descendants.py", "agent/upgrading/reboots.py", "api/discovery.py"}
+    of_python = {"agent/steps/packages.py", "testing/gates.py"}
     of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
     assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}
 

@@ -20,10 +20,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from peerupgrade import bounded
 from peerupgrade.compat import first_format
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import ConfigError, DataError
+from peerupgrade.reading import bounded
 from peerupgrade.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
 
 _FILE = "state"

@@ -17,11 +17,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeAlias
 
-from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
-from peerupgrade.secrecy import keep_secret
-from peerupgrade.texts import decode, entries
+from peerupgrade.reading import bounded
+from peerupgrade.reading.texts import decode, entries
 from peerupgrade.wire.keyring import Key, Keyring
+from peerupgrade.wording.secrecy import keep_secret
 
 _log = logging.getLogger(__name__)
 

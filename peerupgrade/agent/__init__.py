@@ -1,14 +1,14 @@
 """The agent: a node beside a program written in any language.
 
-agent               composes everything, and handles signals
-agent_node          the node, with the labels and the state of its program
-settings            settings that only the agent has; `configuration` reads them, `reload` again
-supervisor          decides when the program runs; `program_run` starts and ends it
-succession          lets a new release of the program take over without a pause
-handover            lets a new release of the agent take over, while the program goes on
-launch              starts every command of the settings; `command_runs` waits for the short ones
-descendants         finds all processes that a program has started
-step_commands       run the commands for the steps of a node upgrade; `steps/` has built-in ones
-
-The other modules are named after their one job.
+agent.py        composes everything, and handles signals
+agent_node.py   the node, with the labels and the state of its program
+activation.py   passes listening sockets to a program; agents of older releases run it by this path
+program/        runs the program, restarts it, and replaces it or the agent without a pause
+upgrading/      runs the commands for the steps of a rollout, for tasks and for hooks
+steps/          built-in steps, which need no commands: pip, systemd and Kubernetes
+probes/         finds out whether the program is healthy, and which version is installed
+notifying/      sends notifications, and reports to systemd
+commands/       starts any command of the settings, and finds the processes that it has started
+output/         the log, and the output of the program
+config/         declares and reads the settings
 """

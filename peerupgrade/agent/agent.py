@@ -24,36 +24,41 @@ from urllib.parse import urlsplit
 
 from peerupgrade.adapters.disk import FileDisk, is_in_use, read_state
 from peerupgrade.adapters.listening import ListeningSockets
-from peerupgrade.agent import signals
-from peerupgrade.agent.acting_command import ActingCommand
 from peerupgrade.agent.agent_node import AgentNode, read_labels, with_labels
-from peerupgrade.agent.check_measurements import upgrade_checks
-from peerupgrade.agent.command_runs import STEP_PROGRAMS
-from peerupgrade.agent.configuration import Configuration, read_configuration
-from peerupgrade.agent.descendants import reap_orphans
-from peerupgrade.agent.handover import (
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.commands.descendants import reap_orphans
+from peerupgrade.agent.commands.launch import name_node
+from peerupgrade.agent.commands.missing_programs import brought_by, missing_programs, with_lookup
+from peerupgrade.agent.config.configuration import Configuration, read_configuration
+from peerupgrade.agent.config.reload import Reload, describe
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.notifying.notification_senders import notifying
+from peerupgrade.agent.notifying.service_manager import ServiceManager
+from peerupgrade.agent.output.log_and_traces import start_log, tracing
+from peerupgrade.agent.output.output_log import OUTPUT_LOG
+from peerupgrade.agent.probes.check_measurements import upgrade_checks
+from peerupgrade.agent.probes.health_probes import (
+    health_checks,
+    probing,
+    restart_checks,
+    running_version,
+)
+from peerupgrade.agent.probes.installed_version import read_installed
+from peerupgrade.agent.probes.lowest_supported import lowest_supported_by, with_support_check
+from peerupgrade.agent.program import signals
+from peerupgrade.agent.program.handover import (
     Handover,
     check_next_agent,
     exec_next_agent,
     received_handover,
     start_again,
 )
-from peerupgrade.agent.health_probes import health_checks, probing, restart_checks, running_version
-from peerupgrade.agent.hook_commands import HookCommand
-from peerupgrade.agent.installed_version import read_installed
-from peerupgrade.agent.launch import name_node
-from peerupgrade.agent.log_and_traces import start_log, tracing
-from peerupgrade.agent.lowest_supported import lowest_supported_by, with_support_check
-from peerupgrade.agent.missing_programs import brought_by, missing_programs, with_lookup
-from peerupgrade.agent.notification_senders import notifying
-from peerupgrade.agent.output_log import OUTPUT_LOG
-from peerupgrade.agent.reload import Reload, describe
-from peerupgrade.agent.service_manager import ServiceManager
-from peerupgrade.agent.settings import AgentSettings
-from peerupgrade.agent.step_commands import step_commands
+from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.agent.steps import TurnSteps, load_steps, version_reader, with_commands
-from peerupgrade.agent.supervisor import Supervisor
-from peerupgrade.agent.tasks import with_tasks
+from peerupgrade.agent.upgrading.acting_command import ActingCommand
+from peerupgrade.agent.upgrading.hook_commands import HookCommand
+from peerupgrade.agent.upgrading.step_commands import step_commands
+from peerupgrade.agent.upgrading.tasks import with_tasks
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError

@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from peerupgrade.agent.command_runs import ask_program
-from peerupgrade.agent.output_log import OUTPUT_LOG
-from peerupgrade.agent.reload import DETAILS, TOKENS
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.commands.command_runs import ask_program
+from peerupgrade.agent.config.reload import DETAILS, TOKENS
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.output.output_log import OUTPUT_LOG
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import Emit

@@ -12,12 +12,13 @@ from urllib.parse import SplitResult, urlsplit
 import h11
 import msgspec
 
-from peerupgrade import bounded, errors
+from peerupgrade import errors
 from peerupgrade.api.certificates import client_context
 from peerupgrade.api.declare import JSON, Endpoint
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.exchange import exchange
 from peerupgrade.api.structs.base import Error
+from peerupgrade.reading import bounded
 
 Q = TypeVar("Q")
 R = TypeVar("R")

@@ -21,9 +21,9 @@ from pathlib import Path
 
 import msgspec
 
-from peerupgrade import bounded
 from peerupgrade.core.model.names import natural_key
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
 
 _SESSIONS = Path("/run/user")  # has a directory for each user with a session
 _OF_SYSTEMD = Path("/run/peerupgrade/peerupgrade")  # RuntimeDirectory= of the unit

@@ -30,9 +30,9 @@ from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.progress import rollout_states
-from peerupgrade.described import Described
-from peerupgrade.measurements import Durations, Measurements
 from peerupgrade.ports import Traffic
+from peerupgrade.telemetry.measurements import Durations, Measurements
+from peerupgrade.wording.described import Described
 
 _Label = TypeVar("_Label", bound=str)
 

@@ -20,8 +20,8 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.commands import OperatorCommand
 from peerupgrade.errors import ConfigError
-from peerupgrade.measurements import Measurements
 from peerupgrade.ports import Traffic
+from peerupgrade.telemetry.measurements import Measurements
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ from hmac import compare_digest
 
 from peerupgrade.api.declare import Scope
 from peerupgrade.errors import ConfigError
-from peerupgrade.secrecy import keep_secret
-from peerupgrade.texts import entries, plain, read_file
+from peerupgrade.reading.texts import entries, plain, read_file
+from peerupgrade.wording.secrecy import keep_secret
 
 _SCOPES = {"read": Scope.READ, "operate": Scope.OPERATE, "admin": Scope.ADMIN}
 _CHARS_MIN = 16  # a shorter one could be guessed

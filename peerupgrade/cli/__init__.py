@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
     from cyclopts import App, CycloptsError, Token
@@ -53,7 +53,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     buffer_stdout()
     words = list(sys.argv[1:] if argv is None else argv)
     if words[:1] == ["node"]:
-        from peerupgrade.agent.signals import hold_requests
+        from peerupgrade.agent.program.signals import hold_requests
 
         hold_requests()  # before the slow imports
 
@@ -167,7 +167,7 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
     """Convert an argument; 4.5 is no whole number, although the library would round it."""
     from cyclopts import convert
 
-    from peerupgrade.texts import variable
+    from peerupgrade.reading.texts import variable
 
     tokens = [
         one.evolve(value=variable(one.keyword)) if one.keyword and one.source == "env" else one

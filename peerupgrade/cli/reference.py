@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from peerupgrade import errors
-from peerupgrade.agent.configuration import DECLARED, variable_name
+from peerupgrade.agent.config.configuration import DECLARED, variable_name
 from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.openapi import document
 from peerupgrade.cli import _app
@@ -26,9 +26,9 @@ from peerupgrade.core.model.rollout_options import OPTIONS
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
-from peerupgrade.declarations import Declaration, expected
-from peerupgrade.described import Described
+from peerupgrade.reading.declarations import Declaration, expected
 from peerupgrade.sim.checks.coverage import INVARIANTS
+from peerupgrade.wording.described import Described
 
 _TABLE = re.compile(r"(<!-- table: (\S+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 _ERROR = re.compile(r"When: (.*?)\s+State after: (.*?)\s+What to do: (.*)", re.DOTALL)

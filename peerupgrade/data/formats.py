@@ -19,7 +19,7 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.data import types
 from peerupgrade.errors import ConfigError, DataError
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 Codec: TypeAlias = Callable[[Any], Any]
 

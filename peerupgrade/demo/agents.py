@@ -21,8 +21,8 @@ from uuid import uuid4
 from aiohttp import ClientError, ClientSession
 
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.agent.descendants import Descendants
-from peerupgrade.agent.launch import start_program
+from peerupgrade.agent.commands.descendants import Descendants
+from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
 from peerupgrade.api.structs.members import Member

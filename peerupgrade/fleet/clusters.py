@@ -16,8 +16,8 @@ from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.core.model.rollout_options import portable_options
 from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
-from peerupgrade.texts import read_value, variable
-from peerupgrade.toml_file import read_toml
+from peerupgrade.reading.texts import read_value, variable
+from peerupgrade.reading.toml_file import read_toml
 
 _T = TypeVar("_T")
 

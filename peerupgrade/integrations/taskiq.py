@@ -44,7 +44,7 @@ from peerupgrade.integrations.backlog import (
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.node import Node
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
     from taskiq.kicker import AsyncKicker

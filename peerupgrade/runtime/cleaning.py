@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from peerupgrade.core.messages.inputs import Input, StoreReplied
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.names import escape_control_characters
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 # Fields of inputs that contain output of commands, callbacks, probes and disks.
 _TEXTS = ("error", "note", "how")

@@ -57,7 +57,7 @@ from peerupgrade.runtime.cleaning import without_secrets
 from peerupgrade.runtime.disk_writer import DiskWriter, Writer
 from peerupgrade.runtime.program.application import Application, ApplicationRunner
 from peerupgrade.runtime.raise_log import RaiseLog
-from peerupgrade.tracing import span
+from peerupgrade.telemetry.tracing import span
 
 log = logging.getLogger("peerupgrade")
 

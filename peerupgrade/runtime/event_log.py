@@ -10,7 +10,7 @@ from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.api.node_view import NodeEvent
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 log = logging.getLogger("peerupgrade")
 

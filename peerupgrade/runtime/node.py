@@ -77,8 +77,8 @@ from peerupgrade.runtime.serving import Listening, serve
 from peerupgrade.runtime.startup import Startup
 from peerupgrade.runtime.version_reader import VersionReader, supported
 from peerupgrade.runtime.waiters import Waiters, finishes_within
-from peerupgrade.secrecy import keep_secret, masked
 from peerupgrade.settings import Settings, WorkerSettings, check_name
+from peerupgrade.wording.secrecy import keep_secret, masked
 
 log = logging.getLogger("peerupgrade")
 

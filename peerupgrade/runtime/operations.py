@@ -47,7 +47,6 @@ from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.data.rehearsal import rehearse
 from peerupgrade.errors import ConfigError, PeerUpgradeError, RefusedError, UnavailableError
-from peerupgrade.measurements import Measurements
 from peerupgrade.ports import Traffic
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.event_log import Events
@@ -63,7 +62,8 @@ from peerupgrade.runtime.receivers import (
 from peerupgrade.runtime.store_copy import StoreCopy
 from peerupgrade.runtime.version_reader import VersionReader
 from peerupgrade.runtime.waiters import Waiters, finishes_within
-from peerupgrade.secrecy import masked
+from peerupgrade.telemetry.measurements import Measurements
+from peerupgrade.wording.secrecy import masked
 
 _STORE_TIMEOUT_S = 1.5
 _REPORT_INTERVAL_S = 1.0

@@ -17,7 +17,7 @@ from peerupgrade.core.messages.broadcasts import (
 )
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.ports import Store
-from peerupgrade.tracing import past_span
+from peerupgrade.telemetry.tracing import past_span
 
 log = logging.getLogger("peerupgrade")
 

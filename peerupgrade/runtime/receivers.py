@@ -17,7 +17,7 @@ from peerupgrade.core.explain.notifications import (
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.ports import Store
 from peerupgrade.runtime.program.calling import call, check_callback
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 OnNotification: TypeAlias = Callable[[Notification], Awaitable[None] | None]
 

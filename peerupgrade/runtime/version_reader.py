@@ -10,8 +10,8 @@ from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading.texts import entries, plain, read_file
 from peerupgrade.settings import Settings
-from peerupgrade.texts import entries, plain, read_file
 
 _log = logging.getLogger("peerupgrade")
 

@@ -11,8 +11,8 @@ from peerupgrade.core.messages.replies import Done, Refused
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout.script_slots import with_budget_left
-from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
+from peerupgrade.reference_model.store import snapshot
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.observed import TakenDown

@@ -11,7 +11,7 @@ from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Claimed, Done, Failed, Imported, Reply
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.store import LockState, StoreState, execute, execute_lock
+from peerupgrade.reference_model.store import LockState, StoreState, execute, execute_lock
 
 _Reads: TypeAlias = requests.ReadRecord | requests.ReadSnapshot | requests.Fetch | requests.Scan
 # Requests that are acknowledged only once a replica has them.

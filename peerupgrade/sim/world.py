@@ -20,8 +20,8 @@ from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
-from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
+from peerupgrade.reference_model.store import snapshot
 from peerupgrade.sim.machines.application import COLLECTION, SimApplication, formats
 from peerupgrade.sim.machines.hook_runner import HookRunner, registered
 from peerupgrade.sim.machines.kernel import Kernel

@@ -21,7 +21,7 @@ from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Request
-from peerupgrade.core.store.state import StoreState
+from peerupgrade.reference_model.store.state import StoreState
 from peerupgrade.testing.local_cluster import Cluster
 from peerupgrade.testing.memory import MemoryDisk, Receive
 from peerupgrade.testing.virtual_time import JumpingSelector, VirtualTimeLoop

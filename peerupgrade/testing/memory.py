@@ -1,7 +1,7 @@
 """In-process store, lock servers, pub/sub and disk, for tests and experiments.
 
 Theory of operation: a `MemoryCluster` serves any number of nodes in one event loop. It follows the
-rules of `core.store`, so it answers like a real server, and has methods that cause the faults of
+rules of the reference model, so it answers like Redis, and has methods that cause the faults of
 real servers.
 """
 
@@ -27,10 +27,10 @@ from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Failed, Reply
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.partitions import Place
-from peerupgrade.core.store import execute
-from peerupgrade.core.store.lock import execute_lock
-from peerupgrade.core.store.state import LockState, StoreState
 from peerupgrade.errors import UnavailableError
+from peerupgrade.reference_model.store import execute
+from peerupgrade.reference_model.store.lock import execute_lock
+from peerupgrade.reference_model.store.state import LockState, StoreState
 
 Receive: TypeAlias = Callable[[Broadcast], None]
 

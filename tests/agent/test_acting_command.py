@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.agent.acting_command import ActingCommand
+from peerupgrade.agent.upgrading.acting_command import ActingCommand
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 

@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from peerupgrade.adapters.disk import FileDisk
-from peerupgrade.agent.handover import CHECKED, Handover
+from peerupgrade.agent.program.handover import CHECKED, Handover
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import ExitCode
 from tests.core.builders import record

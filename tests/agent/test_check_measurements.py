@@ -10,8 +10,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.agent.check_measurements import upgrade_checks
-from peerupgrade.agent.configuration import read_configuration
+from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.agent.probes.check_measurements import upgrade_checks
 from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.agent.command_line import check_placeholders, split_command
+from peerupgrade.agent.config.command_line import check_placeholders, split_command
 from peerupgrade.errors import ConfigError
 
 IN_A_SHELL = [

@@ -12,9 +12,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peerupgrade.agent import descendants as module
-from peerupgrade.agent.command_runs import StepPrograms, ask_program
-from peerupgrade.agent.descendants import Descendants
+from peerupgrade.agent.commands import descendants as module
+from peerupgrade.agent.commands.command_runs import StepPrograms, ask_program
+from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.errors import ConfigError
 from tests.support.system import is_alive
 
@@ -112,7 +112,7 @@ async def test_a_program_whose_session_cannot_be_recorded_is_ended(tmp_path, mon
 STARTS = """
 import asyncio, sys
 from pathlib import Path
-from peerupgrade.agent.command_runs import StepPrograms
+from peerupgrade.agent.commands.command_runs import StepPrograms
 async def main():
     programs = StepPrograms()
     await programs.keep_in(Path(sys.argv[1]))

@@ -10,11 +10,12 @@ from dataclasses import replace
 
 import pytest
 
-from peerupgrade import settings, texts
-from peerupgrade.agent.configuration import DECLARED, read_configuration, warnings
-from peerupgrade.agent.settings import DECLARED as OF_AGENT
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade import settings
+from peerupgrade.agent.config.configuration import DECLARED, read_configuration, warnings
+from peerupgrade.agent.config.settings import DECLARED as OF_AGENT
+from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.reading import texts
 from peerupgrade.settings import Settings
 
 REQUIRED = ("--name", "n1", "--installed", "1.0")

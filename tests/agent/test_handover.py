@@ -10,7 +10,8 @@ import pytest
 AGENT = """
 import asyncio, os, signal, sys, threading
 import uvloop
-from peerupgrade.agent import handover, signals
+from peerupgrade.agent.program import handover
+from peerupgrade.agent.program import signals
 from peerupgrade.errors import ConfigError
 
 loop, name, moment, release = sys.argv[1:]

@@ -9,8 +9,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade.agent.health_probes import fetch, health_checks, probing, running_version
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.probes.health_probes import fetch, health_checks, probing, running_version
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.health_checks import HealthChecks

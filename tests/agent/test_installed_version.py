@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import peerupgrade
-from peerupgrade.agent import installed_version
-from peerupgrade.agent.packages import package_version, packages_of
+from peerupgrade.agent.probes import installed_version
+from peerupgrade.agent.steps.packages import package_version, packages_of
 from peerupgrade.cli import main
 from peerupgrade.errors import ConfigError, ExitCode
 

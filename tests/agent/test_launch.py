@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import peerupgrade
-from peerupgrade.agent import launch
-from peerupgrade.agent.command_runs import STEP_PROGRAMS, ask_program
+from peerupgrade.agent.commands import launch
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, ask_program
 from peerupgrade.errors import ConfigError
 
 PACKAGE = Path(peerupgrade.__file__).parent
@@ -24,7 +24,7 @@ STARTS = {
 }
 OTHERS = {
     # The agent itself, and the interpreter: nobody writes these into settings.
-    "agent/handover.py": {"create_subprocess_exec", "execve"},
+    "agent/program/handover.py": {"create_subprocess_exec", "execve"},
     "agent/activation.py": {"execv", "execvp"},  # runs in a process that `launch` has started
 }
 
@@ -44,7 +44,7 @@ def test_no_command_starts_elsewhere():
         str(path.relative_to(PACKAGE)): set(started_in(path.read_text()))
         for path in (PACKAGE / "agent").rglob("*.py")
     }
-    assert found.pop("agent/launch.py") == {"create_subprocess_exec"}
+    assert found.pop("agent/commands/launch.py") == {"create_subprocess_exec"}
     assert {name: starts for name, starts in found.items() if starts} == OTHERS
 
 
@@ -103,7 +103,7 @@ async def test_a_script_without_a_first_line_is_run_by_sh(tmp_path):
 
 ASKS = """
 import asyncio, sys
-from peerupgrade.agent.command_runs import ask_program
+from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.errors import ConfigError
 for line in sys.stdin:
     try:

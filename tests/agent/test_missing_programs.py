@@ -7,8 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from peerupgrade.agent.missing_programs import brought_by, find_lack, missing_programs, with_lookup
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.commands.missing_programs import (
+    brought_by,
+    find_lack,
+    missing_programs,
+    with_lookup,
+)
+from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 

@@ -10,9 +10,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade.agent.chat_text import literal
-from peerupgrade.agent.notification_senders import _fields, notifying
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.notifying.chat_text import literal
+from peerupgrade.agent.notifying.notification_senders import _fields, notifying
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.receivers import ReceiverError

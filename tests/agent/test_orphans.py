@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peerupgrade.agent import descendants
+from peerupgrade.agent.commands import descendants
 from tests.support.waiting import until, wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="containers run on Linux")

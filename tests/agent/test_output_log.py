@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
-from peerupgrade.agent import output_log, program_output
-from peerupgrade.agent.command_runs import StepPrograms
-from peerupgrade.agent.output_log import OutputLog
-from peerupgrade.agent.program_output import Lines
-from peerupgrade.secrecy import keep_secret
+from peerupgrade.agent.commands.command_runs import StepPrograms
+from peerupgrade.agent.output import output_log, program_output
+from peerupgrade.agent.output.output_log import OutputLog
+from peerupgrade.agent.output.program_output import Lines
+from peerupgrade.wording.secrecy import keep_secret
 from tests.support.waiting import until
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from peerupgrade.agent.configuration import read_configuration
-from peerupgrade.agent.reload import Reload, describe
+from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.agent.config.reload import Reload, describe
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from peerupgrade.agent.service_manager import ServiceManager
+from peerupgrade.agent.notifying.service_manager import ServiceManager
 
 
 @pytest.mark.asyncio

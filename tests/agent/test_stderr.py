@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from peerupgrade.agent.log_and_traces import Stderr, start_log
+from peerupgrade.agent.output.log_and_traces import Stderr, start_log
 
 LINE = b"x" * 999 + b"\n"
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from peerupgrade.agent.command_runs import STEP_PROGRAMS
-from peerupgrade.agent.settings import AgentSettings
-from peerupgrade.agent.step_commands import step_commands
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
@@ -99,7 +99,7 @@ async def test_without_a_command_the_outcome_is_unknown():
 async def test_a_command_ends_with_the_process_that_runs_it(tmp_path):
     pid = tmp_path / "pid"
     code = (
-        "import asyncio; from peerupgrade.agent.command_runs import STEP_PROGRAMS;"
+        "import asyncio; from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS;"
         f"asyncio.run(STEP_PROGRAMS.run('x', \"sh -c 'echo $$ > {pid}; exec sleep 600'\","
         " timeout_s=600, variables={}))"
     )

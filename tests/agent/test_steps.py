@@ -14,12 +14,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from peerupgrade.agent.configuration import read_configuration
-from peerupgrade.agent.settings import AgentSettings
-from peerupgrade.agent.step_commands import step_commands
+from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.steps import load_steps, version_reader, with_commands
 from peerupgrade.agent.steps.pip import Pip
 from peerupgrade.agent.steps.systemd import Systemd
+from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 

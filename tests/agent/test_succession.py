@@ -11,9 +11,9 @@ import pytest
 
 from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.agent.missing_programs import missing_programs
-from peerupgrade.agent.settings import AgentSettings
-from peerupgrade.agent.supervisor import Supervisor
+from peerupgrade.agent.commands.missing_programs import missing_programs
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext

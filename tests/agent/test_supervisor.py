@@ -9,9 +9,9 @@ import sys
 import psutil
 import pytest
 
-from peerupgrade.agent.handover import RunningProgram
-from peerupgrade.agent.settings import AgentSettings
-from peerupgrade.agent.supervisor import Supervisor
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.program.handover import RunningProgram
+from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import ConfigError

@@ -4,9 +4,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from peerupgrade.agent import reboots, tasks
-from peerupgrade.agent.command_runs import Ran
-from peerupgrade.agent.settings import AgentSettings
+from peerupgrade.agent.commands.command_runs import Ran
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.upgrading import reboots, tasks
 from peerupgrade.errors import ConfigError
 
 pytestmark = pytest.mark.asyncio

@@ -7,7 +7,7 @@ import pytest
 from opentelemetry import trace
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from peerupgrade.agent.log_and_traces import tracing
+from peerupgrade.agent.output.log_and_traces import tracing
 
 GRPC = "opentelemetry.exporter.otlp.proto.grpc.trace_exporter"
 

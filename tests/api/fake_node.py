@@ -24,8 +24,8 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons import member_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.errors import FrameFault
-from peerupgrade.measurements import Measurements
 from peerupgrade.ports import SendFault, Traffic
+from peerupgrade.telemetry.measurements import Measurements
 from tests.support.values import replace
 
 V1, V2 = parse_version("1.0"), parse_version("2.0")

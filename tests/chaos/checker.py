@@ -22,16 +22,16 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from math import inf
 
-from peerupgrade.core.invariants import (
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.raising.acting import DecisionKind
+from peerupgrade.errors import ExitCode
+from peerupgrade.reference_model.invariants import (
     OperatingNode,
     acting_not_above_installed,
     mutually_understood,
     operates_within_supported,
 )
-from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.errors import ExitCode
 from tests.chaos.journal import CLOCK_ERROR_S
 
 HEARS_WITHIN_S = 3.0

@@ -3,7 +3,7 @@
 import pytest
 
 from peerupgrade.adapters.keyring_file import KeyringFile
-from peerupgrade.agent.configuration import read_configuration
+from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.cli.options.strategy import ChosenStrategy
 from peerupgrade.cli.run.init import init
 from peerupgrade.errors import ConfigError

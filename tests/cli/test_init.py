@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peerupgrade.agent.configuration import read_configuration
+from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.cli.run import init
 from peerupgrade.errors import ExitCode
 

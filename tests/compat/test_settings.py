@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.agent.configuration import read_configuration, warnings
+from peerupgrade.agent.config.configuration import read_configuration, warnings
 from peerupgrade.cli import main
 
 BASE = 'name = "a"\ninstalled = "1.0"\n'

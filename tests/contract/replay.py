@@ -16,7 +16,7 @@ from peerupgrade.adapters.redis.line import Line
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.replies import SeedsFound, Share
-from peerupgrade.core.store import StoreState, snapshot
+from peerupgrade.reference_model.store import StoreState, snapshot
 from peerupgrade.sim import redis_servers
 from peerupgrade.sim.seed_plan import draw_plan
 from peerupgrade.sim.seed_run import run_seed

@@ -1,4 +1,4 @@
-"""A store that is compared with `core.store`, and the requests that tests send to it.
+"""A store that is compared with `reference_model.store`, and the requests that tests send to it.
 
 `Stage` does each request twice, on what is tested and on a plain `StoreState`, and compares the
 answers, the whole states, the histories and what was published. So a test only has to lead to the
@@ -42,7 +42,7 @@ from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.store import StoreState, execute, execute_lock
+from peerupgrade.reference_model.store import StoreState, execute, execute_lock
 from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
 from tests.support.values import field_names, is_value, replace

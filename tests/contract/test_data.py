@@ -1,4 +1,4 @@
-"""Shared data: Redis, Valkey and memory answer as `core.store` says, and hold the same records."""
+"""Shared data: Redis, Valkey and memory answer and keep records as the reference model does."""
 
 import asyncio
 import itertools
@@ -49,7 +49,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import Downgrade, Probation
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
-from peerupgrade.core.store import converting
+from peerupgrade.reference_model.store import converting
 from tests.contract import stage as base
 from tests.contract import test_store_sequences as sequences
 from tests.contract.stage import HOUR_MS, MemorySide, admit, commit, formed, told

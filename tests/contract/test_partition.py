@@ -1,4 +1,4 @@
-"""The fence of a partition: the scripts answer as `core.store` says."""
+"""The fence of a partition: the scripts answer as `reference_model.store` says."""
 
 from contextlib import aclosing
 
@@ -48,7 +48,7 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.model.record import ClusterRecord, Downgrade, Repartition
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.contract.conftest import SERVERS, server_id
 from tests.support.operator_client import operator_client
 from tests.support.values import replace

@@ -1,4 +1,4 @@
-"""The lock, claims and commits: every store answers as `core.store` says."""
+"""The lock, claims and commits: every store answers as `reference_model.store` says."""
 
 import asyncio
 

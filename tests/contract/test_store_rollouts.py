@@ -1,4 +1,4 @@
-"""Slots, rollouts, downgrades and holds: every store answers as `core.store` says."""
+"""Slots, rollouts, downgrades and holds: every store answers as `reference_model.store` says."""
 
 import pytest
 

@@ -22,7 +22,7 @@ from peerupgrade.core.messages.inputs import (
     Switched,
 )
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V
 
 _seeds = count()

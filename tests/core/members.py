@@ -2,7 +2,7 @@
 
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.broadcasts import RecordChanged
-from peerupgrade.core.store import StoreState
+from peerupgrade.reference_model.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record
 from tests.support.values import replace

@@ -27,9 +27,9 @@ from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.core.store.slots import return_slot, take_slot
-from peerupgrade.core.store.state import StoreState, Transaction
-from peerupgrade.core.store.state import snapshot as snapshot_of
+from peerupgrade.reference_model.store.slots import return_slot, take_slot
+from peerupgrade.reference_model.store.state import StoreState, Transaction
+from peerupgrade.reference_model.store.state import snapshot as snapshot_of
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

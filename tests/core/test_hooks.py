@@ -12,7 +12,7 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, read, requested
 from tests.support.values import replace

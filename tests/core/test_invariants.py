@@ -2,9 +2,9 @@
 
 import pytest
 
-from peerupgrade.core import invariants
-from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.model.member import MembershipState
+from peerupgrade.reference_model import invariants
+from peerupgrade.reference_model.invariants import OperatingNode
 from tests.core.builders import V, member, record
 from tests.support.values import replace
 

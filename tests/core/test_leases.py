@@ -11,7 +11,7 @@ from peerupgrade.core.messages.requests import Exclude, ReadSnapshot
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, requested
 from tests.support.values import replace

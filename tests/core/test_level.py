@@ -18,8 +18,8 @@ from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_
 from peerupgrade.core.raising.freezes import AddFreeze
 from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.rollout.commands import ChangeRollout, StartRollout, apply_command
-from peerupgrade.core.store import StoreState
 from peerupgrade.errors import RefusedError
+from peerupgrade.reference_model.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace

@@ -34,7 +34,7 @@ from peerupgrade.core.messages.replies import Admitted, Attached, Conflict, Fail
 from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Leave
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.store import StoreState
+from peerupgrade.reference_model.store import StoreState
 from peerupgrade.wire.frames import Frames
 from tests.core.bench import Bench
 from tests.core.builders import V, report_of

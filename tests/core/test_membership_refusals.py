@@ -9,7 +9,7 @@ from peerupgrade.core.messages.replies import Conflict, Fenced, NotMember, Refus
 from peerupgrade.core.messages.requests import Admit, Claim, Commit, Exclude, SetHold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.core.store import LockState, StoreState
+from peerupgrade.reference_model.store import LockState, StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, record, report_of
 from tests.core.members import commit, formed, operating

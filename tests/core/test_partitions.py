@@ -1,4 +1,4 @@
-"""Shared data on several servers: `core.data.servers`, with the rules of `core.store` on each."""
+"""Shared data on several servers, each of which follows the rules of the reference model."""
 
 import pytest
 
@@ -21,7 +21,7 @@ from peerupgrade.core.model.record import Downgrade, Repartition
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, conversion_blockers, forming_blockers
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

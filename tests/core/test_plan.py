@@ -27,8 +27,8 @@ from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.store.admission import admit
-from peerupgrade.core.store.state import StoreState, Transaction
+from peerupgrade.reference_model.store.admission import admit
+from peerupgrade.reference_model.store.state import StoreState, Transaction
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

@@ -36,8 +36,8 @@ from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_
 from peerupgrade.core.raising.blockers import all_blockers, conversion_blockers
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
-from peerupgrade.core.store import execute
 from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.reference_model.store import execute
 from peerupgrade.testing.memory import MemoryCluster
 from tests.core.builders import member, record, snapshot
 from tests.support.values import replace

@@ -26,8 +26,8 @@ from peerupgrade.core.rollout.commands import (
 )
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.core.store import StoreState, execute
 from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.core.rollouts import (
     NOW_MS,

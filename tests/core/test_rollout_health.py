@@ -3,7 +3,6 @@
 import pytest
 
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.invariants import no_raise_while_rollout_holds
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Commit, ReturnSlot, SlotOutcome
@@ -17,7 +16,8 @@ from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipN
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.invariants import no_raise_while_rollout_holds
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, next_member, record
 from tests.core.rollouts import (
     BY,

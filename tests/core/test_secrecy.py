@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peerupgrade import secrecy
-from peerupgrade.secrecy import keep_secret, masked
+from peerupgrade.wording import secrecy
+from peerupgrade.wording.secrecy import keep_secret, masked
 
 
 @pytest.fixture(autouse=True)

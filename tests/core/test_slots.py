@@ -6,7 +6,7 @@ from peerupgrade.core.messages.replies import Conflict, Done, Refused
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record
 from tests.support.values import replace
 

@@ -11,7 +11,7 @@ from peerupgrade.core.messages.replies import (
     Written,
 )
 from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Origin, Put, Write
-from peerupgrade.core.store import StoreState, execute
+from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record
 from tests.support.values import replace
 

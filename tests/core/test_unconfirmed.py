@@ -17,7 +17,7 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.messages.requests import Exclude, Leave, ReadRecord
 from peerupgrade.core.model.events import EventName
-from peerupgrade.core.store import StoreState
+from peerupgrade.reference_model.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from lightkube import codecs
 
-from peerupgrade.agent.configuration import DECLARED
+from peerupgrade.agent.config.configuration import DECLARED
 from tests.support import helm
 from tests.support.programs import program
 

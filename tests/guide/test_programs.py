@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from peerupgrade.agent.configuration import read_configuration
+from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.fleet.clusters import read_fleet
 from tests.guide.blocks import PAGES, blocks
 

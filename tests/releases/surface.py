@@ -14,7 +14,7 @@ from importlib import import_module
 import msgspec
 
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.agent.configuration import _OTHER_VARIABLES, DECLARED, variable_name
+from peerupgrade.agent.config.configuration import _OTHER_VARIABLES, DECLARED, variable_name
 from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.openapi import _subclasses, document
 from peerupgrade.api.structs.base import Response
@@ -31,8 +31,8 @@ from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
-from peerupgrade.declarations import expected
 from peerupgrade.errors import ExitCode
+from peerupgrade.reading.declarations import expected
 
 try:
     from peerupgrade.compat.api import METRIC_LABELS, encode

@@ -5,7 +5,7 @@ from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.commands import StartRollout, apply_command
-from peerupgrade.core.store import snapshot
+from peerupgrade.reference_model.store import snapshot
 from peerupgrade.sim.explorer.manual_cluster import Move
 from tests.sim.scene import Scene, commits
 

@@ -4,7 +4,7 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.store import snapshot
+from peerupgrade.reference_model.store import snapshot
 from peerupgrade.sim.explorer.manual_cluster import Move
 from peerupgrade.sim.explorer.observer import Observer, judge, writes_lost
 from tests.sim.scene_cluster import SceneCluster, SceneConfig

@@ -7,13 +7,13 @@ voted     its answer reaches the node       stepped   a step of a node upgrade h
 
 from dataclasses import dataclass
 
-from peerupgrade.core import invariants
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.node import MastershipConfig, NodeCore
+from peerupgrade.reference_model import invariants
 from peerupgrade.sim.checks import judging
 from peerupgrade.sim.explorer.manual_cluster import ClusterConfig, ManualCluster, _taken
 from peerupgrade.sim.explorer.manual_host import Draws, Host, Move, numbered

@@ -11,8 +11,8 @@ from peerupgrade.core.model.record import Downgrade
 from peerupgrade.core.raising.downgrade import RequestDowngrade, lower_acting, request_downgrade
 from peerupgrade.core.rollout.commands import apply_command
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.core.store import snapshot
 from peerupgrade.errors import RefusedError
+from peerupgrade.reference_model.store import snapshot
 from tests.sim.scene import Scene, V, commits
 from tests.support.values import replace
 

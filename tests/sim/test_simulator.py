@@ -10,9 +10,9 @@ from random import Random
 import pytest
 
 from peerupgrade.cli.look_up.guide import page
-from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Persist, PersistedState
 from peerupgrade.errors import ExitCode
+from peerupgrade.reference_model import invariants
 from peerupgrade.sim.campaign import Campaign, run_seeds
 from peerupgrade.sim.faults import FAULTS
 from peerupgrade.sim.seed_plan import draw_config

@@ -20,7 +20,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.core.store import decisions
+from peerupgrade.reference_model.store import decisions
 from tests.sim.rollouts import Rollouts, comes
 from tests.sim.scene import V
 

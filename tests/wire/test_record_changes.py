@@ -7,7 +7,7 @@ import pytest
 
 from peerupgrade.core.messages.broadcasts import RecordChanged, StoreUnverified
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.store.state import Transaction
+from peerupgrade.reference_model.store.state import Transaction
 from peerupgrade.sim.seed_run import run_seed
 from peerupgrade.wire import RecordChange, record_to_fields
 from peerupgrade.wire.record_changes import mark_of, rollout_change, with_known

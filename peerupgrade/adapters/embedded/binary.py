@@ -12,9 +12,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from peerupgrade import bounded
 from peerupgrade.errors import ConfigError
-from peerupgrade.texts import variable
+from peerupgrade.reading import bounded
+from peerupgrade.reading.texts import variable
 
 SERVER_VARIABLE = "PEERUPGRADE_REDIS_SERVER"
 

@@ -30,12 +30,12 @@ from types import TracebackType
 from typing import Self
 from urllib.parse import quote
 
-from peerupgrade import bounded
 from peerupgrade.adapters.embedded.address import Address, choose_address, quoted
 from peerupgrade.adapters.embedded.binary import HOW_TO_GET_A_SERVER, ServerBinary, find_server
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.reading import bounded
 
 _log = logging.getLogger(__name__)
 

@@ -25,10 +25,10 @@ from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from peerupgrade import bounded
 from peerupgrade.adapters.embedded.directory import make_private, try_lock
 from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
 
 _POLL_S = 0.01
 _STARTED = "started"

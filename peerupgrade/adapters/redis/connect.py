@@ -19,7 +19,7 @@ from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.sentinels import Sentinels
 from peerupgrade.adapters.redis.url import Address, StoreUrl, parse_store_url
 from peerupgrade.errors import ConfigError, PeerUpgradeError, UnavailableError
-from peerupgrade.secrecy import keep_secret
+from peerupgrade.wording.secrecy import keep_secret
 
 _REDIRECTIONS_MAX = 5
 

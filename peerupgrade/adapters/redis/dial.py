@@ -7,10 +7,10 @@ import socket
 import ssl
 from typing import TypeVar
 
-from peerupgrade import bounded
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
 
 _DEAD_PEER_S = 3
 

@@ -11,7 +11,7 @@ from typing import Literal
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from peerupgrade.errors import ConfigError
-from peerupgrade.texts import warn_once
+from peerupgrade.reading.texts import warn_once
 
 Kind = Literal["tcp", "unix", "sentinel", "cluster"]
 Address = tuple[str, int]

@@ -12,9 +12,9 @@ import os
 import shutil
 from pathlib import Path
 
-from peerupgrade import bounded
-from peerupgrade.agent.command_runs import WRITABLE_HINT
+from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
 
 _OWN = ".peerupgrade-"  # what the built-in step keeps in the environment
 

@@ -36,9 +36,9 @@ from typing import TYPE_CHECKING, TypeVar
 from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
-from peerupgrade import bounded
 from peerupgrade.agent.steps import check_options
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 if TYPE_CHECKING:

@@ -22,12 +22,12 @@ from zipfile import ZipFile
 
 from packaging.utils import canonicalize_version
 
-from peerupgrade import bounded
-from peerupgrade.agent.command_runs import STEP_PROGRAMS, Ran
-from peerupgrade.agent.packages import installed_packages, package_version, packages_of
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.steps import check_options
 from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
+from peerupgrade.agent.steps.packages import installed_packages, package_version, packages_of
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Mapping
 from functools import partial
 
-from peerupgrade.agent.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.steps import check_options
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext

@@ -19,7 +19,7 @@ from peerupgrade.cli.options.target import Output
 from peerupgrade.cli.outputs import ChangedKeys, KeyList, KnownKey
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
 from peerupgrade.errors import ConfigError
-from peerupgrade.texts import decode
+from peerupgrade.reading.texts import decode
 from peerupgrade.wire.keyring import Key, Keyring
 
 _KEY_BYTES_MAX = 1024

@@ -14,10 +14,10 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from peerupgrade.agent.configuration import DECLARED
+from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.cli.declare import command
-from peerupgrade.declarations import expected
 from peerupgrade.errors import ConfigError, NotFoundError
+from peerupgrade.reading.declarations import expected
 
 _COLUMNS = 80
 _CHART = "chart.tgz"

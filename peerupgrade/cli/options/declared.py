@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeAlias
 from cyclopts import Group, Parameter
 
 from peerupgrade.compat.names import option_aliases
-from peerupgrade.declarations import Declaration
+from peerupgrade.reading.declarations import Declaration
 
 # Declaration, type on the command line, and further properties of the option.
 Option: TypeAlias = tuple[Declaration, Any, tuple[Parameter, ...]]

@@ -15,9 +15,9 @@ from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import with_offset
 from peerupgrade.core.calendar.zones import zone_hint
 from peerupgrade.core.model.rollout_options import OPTIONS, parse_options, portable_options
-from peerupgrade.declarations import Declaration
 from peerupgrade.errors import ConfigError
-from peerupgrade.toml_file import read_toml
+from peerupgrade.reading.declarations import Declaration
+from peerupgrade.reading.toml_file import read_toml
 
 NewVersion: TypeAlias = Annotated[str, Parameter(help="Version to install on every node.")]
 

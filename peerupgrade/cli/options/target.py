@@ -19,7 +19,7 @@ from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
-from peerupgrade.texts import variable
+from peerupgrade.reading.texts import variable
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.visitor import Visitor

@@ -20,12 +20,12 @@ from typing import Annotated, Any
 
 from cyclopts import Parameter
 
-from peerupgrade.agent.command_line import split_command
-from peerupgrade.agent.configuration import DECLARED
+from peerupgrade.agent.config.command_line import split_command
+from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.declarations import check
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading.declarations import check
 
 _SERVICE_USER = "peerupgrade"
 _TABLES = (

@@ -8,12 +8,12 @@ from typing import Annotated, Any, get_origin
 
 from cyclopts import Parameter
 
-from peerupgrade.agent.configuration import DECLARED, warnings
+from peerupgrade.agent.config.configuration import DECLARED, warnings
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.declarations import Declaration
+from peerupgrade.reading.declarations import Declaration
 
 
 def _option(declared: Declaration) -> Option:
@@ -66,7 +66,7 @@ def node(
         peerupgrade node --config node.toml --store-file /run/secrets/store
     """
     from peerupgrade.agent.agent import run_agent
-    from peerupgrade.agent.handover import CHECKED
+    from peerupgrade.agent.program.handover import CHECKED
 
     values = {field.name: getattr(options, field.name) for field in fields(options)}
     given = {name: value for name, value in values.items() if value is not None}

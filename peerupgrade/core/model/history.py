@@ -6,7 +6,7 @@ contract tests compare them.
 
 from __future__ import annotations
 
-from peerupgrade.described import Described
+from peerupgrade.wording.described import Described
 
 
 class HistoryKind(Described):

@@ -18,8 +18,8 @@ from peerupgrade.core.calendar.dates import check_moment, from_toml
 from peerupgrade.core.calendar.windows import check_window
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.stages import check_stages
-from peerupgrade.declarations import Declaration, about, check, declarations
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading.declarations import Declaration, about, check, declarations
 
 _GROUP = "Strategy"
 NODES_MAX = 1000

@@ -65,7 +65,7 @@ from peerupgrade.core.raising.probation import (
     withdrawal_blockers,
 )
 from peerupgrade.core.raising.repartition import close_writes, may_close_writes, open_layout
-from peerupgrade.described import Described
+from peerupgrade.wording.described import Described
 
 
 class DecisionKind(Described):

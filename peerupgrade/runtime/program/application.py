@@ -44,7 +44,6 @@ from peerupgrade.data.collection import Collection
 from peerupgrade.data.formats import Formats
 from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, PeerUpgradeError
-from peerupgrade.measurements import Measurements
 from peerupgrade.ports import Store
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
@@ -52,7 +51,8 @@ from peerupgrade.runtime.program.hook_callbacks import Hooks
 from peerupgrade.runtime.program.switches import SwitchCallbacks
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks
-from peerupgrade.tracing import span
+from peerupgrade.telemetry.measurements import Measurements
+from peerupgrade.telemetry.tracing import span
 
 log = logging.getLogger("peerupgrade")
 

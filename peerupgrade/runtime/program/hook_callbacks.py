@@ -45,8 +45,8 @@ from peerupgrade.errors import (
 )
 from peerupgrade.ports import Store
 from peerupgrade.runtime.program.calling import call, check_callback
-from peerupgrade.secrecy import masked
 from peerupgrade.settings import check_name
+from peerupgrade.wording.secrecy import masked
 
 log = logging.getLogger("peerupgrade")
 

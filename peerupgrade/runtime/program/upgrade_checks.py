@@ -10,7 +10,7 @@ from typing import TypeAlias
 from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call, check_callback
-from peerupgrade.secrecy import masked
+from peerupgrade.wording.secrecy import masked
 
 Measure: TypeAlias = Callable[[str], Awaitable[float] | float]
 

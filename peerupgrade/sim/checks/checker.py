@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from peerupgrade.core import invariants
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit, Operate, PersistedState
@@ -16,6 +15,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.acting import DecisionKind
+from peerupgrade.reference_model import invariants
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.hold_check import HoldCheck
 from peerupgrade.sim.checks.hook_check import HookCheck

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from peerupgrade.core.data.progress import hook_versions
-from peerupgrade.core.invariants import hook_progresses, hooks_have_run
 from peerupgrade.core.messages.replies import Done, Fenced, Reply
 from peerupgrade.core.messages.requests import SaveStep
 from peerupgrade.core.model.hooks import Job, StepPhase, StepState
 from peerupgrade.core.model.versions import Version
+from peerupgrade.reference_model.invariants import hook_progresses, hooks_have_run
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import require
 from peerupgrade.sim.redis_servers import SimStore

@@ -1,19 +1,19 @@
 """Checks that the simulator and the explorer share.
 
-`core.invariants` says what must never happen. These functions pass it what both observers know, and
-raise the first problem.
+`reference_model.invariants` says what must never happen. These functions pass it what both
+observers know, and raise the first problem.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.versions import Version
+from peerupgrade.reference_model import invariants
 
 
 class ViolationError(AssertionError):

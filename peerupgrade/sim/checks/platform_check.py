@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from math import inf
 
-from peerupgrade.core.invariants import ActingOrder
 from peerupgrade.core.membership.serving import UNKNOWN, serving_behaviour
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit
@@ -13,6 +12,7 @@ from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
+from peerupgrade.reference_model.invariants import ActingOrder
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import ViolationError
 from peerupgrade.sim.machines import observed

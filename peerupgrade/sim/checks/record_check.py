@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from peerupgrade.core import invariants
 from peerupgrade.core.messages.replies import NoShare, Reply, Share, Stale, Written
 from peerupgrade.core.messages.requests import Convert, Put, Request, Resolve, StoredRecord, Write
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.store.state import DELETED
+from peerupgrade.reference_model import invariants
+from peerupgrade.reference_model.store.state import DELETED
 from peerupgrade.sim.machines.application import COLLECTION
 from peerupgrade.sim.machines.observed import Reading
 from peerupgrade.sim.redis_servers import SimStore

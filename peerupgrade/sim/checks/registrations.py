@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from math import inf
 
-from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.messages.replies import Admitted, Attached, Done, Failed, Refused
 from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Init, Leave
 from peerupgrade.core.model.member import Member
+from peerupgrade.reference_model.invariants import OperatingNode
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.machines.observed import StoreServed

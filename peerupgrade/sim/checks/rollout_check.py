@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from peerupgrade.core import invariants
 from peerupgrade.core.messages.effects import Operate
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Exclude, ReturnSlot, SlotOutcome, TakeSlot
@@ -14,6 +13,7 @@ from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.members import parse_id
+from peerupgrade.reference_model import invariants
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import check_turn_step, require
 from peerupgrade.sim.machines import observed

@@ -44,7 +44,7 @@ from peerupgrade.core.model.member import Member, Tombstone
 from peerupgrade.core.model.record import ClusterRecord, Probation, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.store import LockState, StoreState
+from peerupgrade.reference_model.store import LockState, StoreState
 
 
 class Domain(IntEnum):

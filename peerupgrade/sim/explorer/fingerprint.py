@@ -43,7 +43,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.store import StoreState
+from peerupgrade.reference_model.store import StoreState
 from peerupgrade.sim.explorer.domains import Domain, compared_fields
 from peerupgrade.sim.explorer.manual_cluster import ManualCluster
 from peerupgrade.sim.explorer.manual_host import SOON_S, Host

@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberMessage, RecordChanged
-from peerupgrade.core.store import StoreState
+from peerupgrade.reference_model.store import StoreState
 from peerupgrade.sim.explorer.manual_host import Host, Move
 
 

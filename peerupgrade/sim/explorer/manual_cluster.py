@@ -22,7 +22,6 @@ from copy import copy
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
-from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import (
@@ -37,6 +36,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
+from peerupgrade.reference_model.invariants import OperatingNode
 from peerupgrade.sim.explorer.immediate import immediate_event, queue_newest
 from peerupgrade.sim.explorer.manual_host import Asked, Draws, Host, Move, numbered
 from peerupgrade.sim.machines.machine import operating_node

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from peerupgrade.core import invariants
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done
 from peerupgrade.core.model.member import Member
@@ -18,6 +17,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
+from peerupgrade.reference_model import invariants
 from peerupgrade.sim.checks import judging
 from peerupgrade.sim.explorer.fingerprint import Remarks
 from peerupgrade.sim.explorer.manual_cluster import Journal, ManualCluster, ServedRequest

@@ -22,7 +22,7 @@ from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.store import snapshot
+from peerupgrade.reference_model.store import snapshot
 from peerupgrade.sim.checks.judging import ViolationError
 from peerupgrade.sim.explorer.manual_cluster import Journal
 from peerupgrade.sim.explorer.manual_host import Host, Move

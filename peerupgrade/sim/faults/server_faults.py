@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peerupgrade.core.store import LockState
+from peerupgrade.reference_model.store import LockState
 from peerupgrade.sim.faults.injection import Injection
 from peerupgrade.sim.faults.network_faults import reconnect
 from peerupgrade.sim.machines.observed import PartitionRestarted, WritesLost

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
-from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.messages import effects, inputs, replies
 from peerupgrade.core.messages.locks import LockReply
@@ -22,6 +21,7 @@ from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.partitions import Layout, Place
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
+from peerupgrade.reference_model.invariants import OperatingNode
 from peerupgrade.sim.agenda import Agenda
 from peerupgrade.sim.crashpoints import deed
 from peerupgrade.sim.machines.machine import Machine, operating_node

@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from peerupgrade.core.invariants import OperatingNode
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.broadcasts import MemberMessage
 from peerupgrade.core.messages.effects import PersistedState, Timer
@@ -14,6 +13,7 @@ from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.node import NodeCore
+from peerupgrade.reference_model.invariants import OperatingNode
 from peerupgrade.sim.redis_servers import SimStore
 
 STORE_TIMEOUT_S = 1.0  # for a request and its answer

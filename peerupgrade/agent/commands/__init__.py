@@ -1,0 +1,1 @@
+"""Starts the commands of the settings, collects their output, and ends what they leave behind."""

@@ -1,0 +1,359 @@
+"""Runs the commands of settings, without a shell.
+
+Theory of operation: a query (which version is installed?) changes nothing, but a step does. All
+processes that a step has started end with the step (R34), even if the agent dies while it runs:
+each running step has a file in the state directory, and the next agent ends the processes of these
+steps before it reads the installed version.
+
+    the step fails or times out      all its processes are killed
+    it succeeds                      it is complete once the processes in its session have ended;
+                                     daemons, which have their own session, may continue
+    it starts the program itself     (restart, on_acting_command) all its processes may continue
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import shlex
+from asyncio.subprocess import STDOUT, Process
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+from uuid import uuid4
+
+from peerupgrade.agent.commands.command_output import OUTPUT_BYTES_MAX, CommandOutput
+from peerupgrade.agent.commands.descendants import Descendants, StillRunningError
+from peerupgrade.agent.commands.launch import start_program
+from peerupgrade.agent.config.command_line import command_label, exit_words, split_command
+from peerupgrade.agent.config.working_directory import lost_directory
+from peerupgrade.agent.output.program_output import Lines
+from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
+from peerupgrade.wording.secrecy import masked
+
+log = logging.getLogger("peerupgrade")
+
+WRITABLE_HINT = "free disk space, or let this user write the directory"
+_SHOWN_CHARS_MAX = 200
+_IDLE_POLL_S = 0.1
+_COPY_S = 0.3
+_TRIM_S = 0.02
+_SHOW_S = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Ran:
+    """Result of a program.
+
+    Attributes:
+        status: exit status; if negative, the signal that killed it.
+        output: end of its output on stdout and stderr.
+    """
+
+    status: int
+    output: str
+
+    @property
+    def summary(self) -> str:
+        """The end of its output as one line."""
+        return " ".join(self.output.split())[-_SHOWN_CHARS_MAX:]
+
+    def check(self, where: str) -> None:
+        """Check that it has succeeded; `where`: as for `split_command`.
+
+        Raises:
+            ConfigError: it has not.
+        """
+        if self.status != 0:
+            hints = (self.summary or "it printed nothing", lost_directory())
+            raise ConfigError(
+                f"{where} {exit_words(self.status, 'failed')}", hint="; ".join(filter(None, hints))
+            )
+
+
+async def ask_program(
+    setting: str,
+    command: str,
+    *,
+    timeout_s: float,
+    variables: Mapping[str, str] | None = None,
+    answer: str = "",
+) -> str:
+    """Run a program that changes nothing, and return what it prints on stdout.
+
+    Args:
+        setting: name of the setting, for the messages.
+        command: as for `split_command`.
+        timeout_s: time limit, after which it is killed with its descendants.
+        variables: added to the environment.
+        answer: what it must print, such as "the version"; "": nothing.
+
+    Raises:
+        ConfigError: it cannot be run, failed, timed out, or printed no answer or an endless one.
+    """
+    where, descendants = command_label(setting, command), Descendants(uuid4().hex)
+    argv = split_command(where, command)
+    with closing(CommandOutput()) as output, closing(CommandOutput()) as errors:
+        process = await start_program(
+            where,
+            argv,
+            descendants,
+            stdout=output.file,
+            stderr=errors.file,
+            variables=variables or {},
+        )
+        async with _trimmed(output, errors):
+            status = await _until_end(
+                where, process, descendants, timeout_s, answer=output if answer else None
+            )
+        text, complaint = output.tail(), errors.tail()
+        Ran(status, complaint or text).check(where)
+        if answer and not text:
+            hint = f"it must print {answer}"
+            if complaint:
+                with_errors = masked(shlex.quote(f"{command} 2>&1"))
+                hint += f" on stdout, not stderr; for both, use sh -c {with_errors}"
+            raise ConfigError(f"{where} printed {complaint[:60]!r}", hint=hint)
+        return text
+
+
+class StepPrograms:
+    """Programs that change something on this machine."""
+
+    def __init__(self) -> None:
+        self._directory: Path | None = None  # None: running steps are not recorded
+        self._running: set[str] = set()
+
+    async def keep_in(self, directory: Path) -> None:
+        """Record running steps in a directory, and end those that an earlier agent left running.
+
+        Raises:
+            ConfigError: a process cannot be ended, or the directory cannot be used.
+        """
+        try:
+            directory.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240 - takes no time
+        except OSError as error:
+            raise ConfigError(f"{directory} cannot be created ({error.strerror})") from error
+        self._directory = directory
+        await self._end_earlier()
+
+    async def run(
+        self,
+        setting: str,
+        command: str,
+        *,
+        timeout_s: float | None,
+        variables: Mapping[str, str],
+        leaves_program: bool = False,
+        show: Callable[[str], Awaitable[None]] | None = None,
+    ) -> Ran:
+        """Run a program and wait for its end.
+
+        Args:
+            setting: name of the setting, for the messages.
+            command: as for `split_command`.
+            timeout_s: time limit, after which it is killed with its descendants; None: no limit.
+            variables: added to the environment.
+            leaves_program: it may leave processes running on purpose.
+            show: gets the end of its output in intervals. If that raises, the program is killed.
+
+        Raises:
+            ConfigError: it cannot be run, timed out, or processes of an earlier step still run.
+        """
+        where, descendants = command_label(setting, command), Descendants(uuid4().hex)
+        argv = split_command(where, command)
+        await self._end_earlier()
+        with self._recorded(where, descendants.name) as note, closing(CommandOutput()) as output:
+            process = await start_program(
+                where, argv, descendants, stdout=output.file, stderr=STDOUT, variables=variables
+            )
+            if leaves_program:
+                try:
+                    note(str(process.pid))
+                except ConfigError:
+                    await descendants.end()
+                    raise
+            async with _trimmed(output), _copied(output, setting):
+                ending = _until_end(
+                    where, process, descendants, timeout_s, waits=not leaves_program
+                )
+                status = await (ending if show is None else _shown(ending, output, show))
+            left = [
+                one.pid for one in await descendants.alive() if _writes_to(one.pid, output.file)
+            ]
+            if left:
+                log.warning(
+                    "%s left process %d running, whose output fills the disk in a deleted file:"
+                    " redirect it, for example with >>/var/log/myapp.log 2>&1",
+                    *(where, left[0]),
+                )
+            return Ran(status, output.tail())
+
+    @contextmanager
+    def _recorded(self, where: str, name: str) -> Iterator[Callable[[str], object]]:
+        """Record the step in a file while it runs.
+
+        Yields:
+            Writes a session to the file: the next agent then ends only its processes.
+        """
+        if self._directory is None:
+            yield lambda _session: None
+            return
+        record = self._directory / name
+
+        def write(session: str) -> None:
+            try:
+                record.write_text(session)
+            except OSError as error:
+                raise ConfigError(
+                    f"{where} cannot run, because {record.parent} cannot be written"
+                    f" ({error.strerror})",
+                    hint=WRITABLE_HINT,
+                ) from error
+
+        write("")
+        self._running.add(name)
+        ended = True
+        try:
+            yield write
+        except StillRunningError:
+            ended = False  # the next step ends them
+            raise
+        finally:
+            self._running.discard(name)
+            if ended:
+                record.unlink(missing_ok=True)
+
+    async def until_idle(self) -> None:
+        """Wait until no step runs."""
+        while self._running:  # noqa: ASYNC110 - rare, and steps take long
+            await asyncio.sleep(_IDLE_POLL_S)
+
+    async def _end_earlier(self) -> None:
+        """End the processes of earlier steps, so that no step starts while they run (R34)."""
+        for record in () if self._directory is None else tuple(self._directory.iterdir()):
+            if record.name not in self._running:
+                session = bounded.file_text(record)
+                await Descendants(record.name).end(session=int(session) if session else None)
+                record.unlink(missing_ok=True)
+
+
+STEP_PROGRAMS = StepPrograms()
+
+
+@asynccontextmanager
+async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
+    """Keep the output of a running command from filling the disk or the memory."""
+
+    async def trim() -> None:
+        while True:
+            await asyncio.sleep(_TRIM_S)
+            for output in outputs:
+                output.trim()
+
+    trimming = asyncio.create_task(trim())
+    try:
+        yield
+    finally:
+        trimming.cancel()
+
+
+async def _shown(
+    status: Awaitable[int], output: CommandOutput, show: Callable[[str], Awaitable[None]]
+) -> int:
+    """Wait for the exit status of a command, and show its output meanwhile."""
+    ending = asyncio.ensure_future(status)
+    try:
+        while not (await asyncio.wait((ending,), timeout=_SHOW_S))[0]:
+            await show(output.tail())
+        return ending.result()
+    finally:
+        ending.cancel()
+        await asyncio.wait((ending,))
+
+
+async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:
+    """Wait for the exit status, unless the command prints too much for an answer."""
+    if answer is None:
+        return await process.wait()
+    while True:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_TRIM_S):
+                await process.wait()
+        if answer.size_bytes > OUTPUT_BYTES_MAX:
+            raise ConfigError(
+                f"{where} printed more than {OUTPUT_BYTES_MAX:,} bytes",
+                hint="let it print only its answer",
+            )
+        if process.returncode is not None:
+            return process.returncode
+
+
+async def _until_end(
+    where: str,
+    process: Process,
+    descendants: Descendants,
+    timeout_s: float | None,
+    *,
+    waits: bool = False,
+    answer: CommandOutput | None = None,
+) -> int:
+    """Wait for the exit status. If it is not 0, all descendants are ended."""
+    try:
+        async with asyncio.timeout(timeout_s) as limit:
+            status = await _exit_status(where, process, answer)
+            if status == 0:
+                if waits:
+                    await descendants.gone(process.pid)
+                descendants.close()
+                return status
+    except BaseException as error:
+        await descendants.end()
+        if not isinstance(error, TimeoutError) or not limit.expired():
+            raise
+        raise ConfigError(
+            f"{where} did not finish within {timeout_s:g} s",
+            hint="it was killed, together with all processes that it had started",
+        ) from None
+    await descendants.end()
+    return status
+
+
+@asynccontextmanager
+async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
+    """Add the output of a running step to the log, line by line."""
+    lines = Lines(source)
+
+    async def copy_new() -> None:
+        if data := output.take_new():
+            await asyncio.to_thread(lines.add, data)
+
+    async def copy() -> None:
+        while not ended.is_set():
+            await copy_new()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_COPY_S):
+                    await ended.wait()
+        await copy_new()
+        lines.end()
+
+    ended = asyncio.Event()
+    copying = asyncio.create_task(copy())
+    try:
+        yield
+    finally:
+        ended.set()
+        await copying
+
+
+def _writes_to(pid: int, file: IO[bytes]) -> bool:
+    """Check whether stdout or stderr of a process is a file; False where there is no /proc."""
+    for fd in (1, 2):
+        with suppress(OSError):
+            if os.path.samestat(os.fstat(file.fileno()), Path(f"/proc/{pid}/fd/{fd}").stat()):
+                return True
+    return False

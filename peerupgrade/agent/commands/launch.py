@@ -1,0 +1,114 @@
+"""Starts every command of the settings; a test makes sure that there is no other way.
+
+They run without a shell, in the directory that relative paths count from, and learn the name of
+their node and cluster from their environment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import signal
+import sys
+from asyncio.subprocess import DEVNULL, Process
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import IO
+
+from peerupgrade.adapters.listening import ListeningSockets
+from peerupgrade.adapters.processes import die_with_parent
+from peerupgrade.agent import activation
+from peerupgrade.agent.commands.descendants import Descendants
+from peerupgrade.agent.commands.missing_programs import find_lack, find_program
+from peerupgrade.agent.config.working_directory import lost_directory, working_directory
+from peerupgrade.errors import ConfigError
+from peerupgrade.telemetry.tracing import trace_variables
+
+_ACTIVATION = str(Path(activation.__file__).absolute())
+_NODE: dict[str, str] = {}  # variables that name the node of this process
+
+
+def name_node(name: str, cluster: str) -> None:
+    """Set the name of the node and its cluster for all programs that start from now on."""
+    _NODE.update(PEERUPGRADE_NAME=name, PEERUPGRADE_CLUSTER=cluster)
+
+
+async def start_program(  # noqa: PLR0913 - one place for all that programs get
+    where: str,
+    argv: Sequence[str],
+    descendants: Descendants,
+    *,
+    stdout: int | IO[bytes],
+    stderr: int | IO[bytes],
+    variables: Mapping[str, str] | None = None,
+    keeps: Sequence[int] = (),
+    stop_signal: signal.Signals = signal.SIGTERM,
+    sockets: ListeningSockets | None = None,
+) -> Process:
+    """Start a program in its own session, without standard input.
+
+    Args:
+        where: as for `split_command`.
+        argv: program and arguments.
+        descendants: marks the program and everything that it starts.
+        stdout: target of its output.
+        stderr: target of its errors.
+        variables: added to the environment.
+        keeps: further descriptors that it inherits.
+        stop_signal: that the kernel sends to it when this process ends.
+        sockets: that it gets as from systemd.
+
+    Raises:
+        ConfigError: it cannot be run.
+    """
+    if (lost_directory() or sockets is not None) and (lack := find_lack(argv)):
+        raise ConfigError(f"{where} needs {lack.what}", hint=lack.hint)
+    if sockets is not None:
+        listening = sockets.descriptors
+        keeps = (*listening.values(), *keeps)
+        names = ":".join(name.rpartition("/" if "/" in name else ":")[2] for name in listening)
+        variables = {**(variables or {}), "LISTEN_FDNAMES": names}
+        words = (str(len(listening)), ",".join(map(str, keeps)))
+        argv = (sys.executable, "-IS", _ACTIVATION, *words, *argv)
+    die, join = die_with_parent(os.getpid(), stop_signal), descendants.joining()
+
+    def before() -> None:
+        join()
+        if die is not None:
+            die()
+
+    async def start(*words: str) -> Process:
+        return await asyncio.create_subprocess_exec(
+            *words,
+            stdin=DEVNULL,
+            stdout=stdout,
+            stderr=stderr,
+            start_new_session=True,
+            preexec_fn=before,
+            pass_fds=keeps,
+            cwd=working_directory(),
+            env={
+                **os.environ,
+                **_NODE,
+                **trace_variables(),
+                **(variables or {}),
+                **descendants.variables,
+            },
+        )
+
+    try:
+        try:
+            return await start(*argv)
+        except OSError as error:
+            if error.errno != errno.ENOEXEC:
+                raise
+            # A script without `#!`: shells and uvloop let sh run it, too.
+            return await start("/bin/sh", find_program(argv[0]) or argv[0], *argv[1:])
+    except OSError as error:
+        descendants.close()
+        lack = find_lack(argv)
+        raise ConfigError(
+            f"{where} cannot be run: {error.strerror}",
+            hint=f"it needs {lack.what}: {lack.hint}" if lack else f"check {argv[0]}",
+        ) from error

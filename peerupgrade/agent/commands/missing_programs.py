@@ -1,0 +1,243 @@
+"""Finds commands of the settings that cannot be run, while nothing depends on them yet.
+
+A command may need several files: its program, the interpreter that the first line of a script
+names, and the script that is given to a shell.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import sys
+from collections.abc import Container, Iterator, Sequence
+from contextlib import suppress
+from itertools import dropwhile
+from pathlib import Path
+from shutil import which
+from typing import NamedTuple
+
+from peerupgrade.agent.commands.shell_text import SHELL, calls
+from peerupgrade.agent.config.command_line import split_command
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.config.working_directory import located, lost_directory, working_directory
+from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.program.application import LookUp
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
+from peerupgrade.wording.secrecy import masked
+
+_VERSION = "{version}"
+_PYTHON = re.compile(r"python[\d.]*")
+_FLAGS = re.compile(r"-[^-cmosOWX]+")  # of a shell or Python, without a value
+_STARTERS = frozenset(("chrt", "ionice", "nice", "nohup", "setsid", "stdbuf", "timeout"))
+_ASSIGNMENT = re.compile(r"\w+=")
+_OPTION = re.compile(r"-.*|\d.*|[A-Z]+\d*")  # of a starter, or its value: -k 5 -s KILL 10s
+_OF_SHELLS = frozenset((".", "cd", "eval", "exec", "export", "set", "source", "ulimit", "umask"))
+_FIRST_BYTES = 1024
+_ELF = b"\x7fELF"  # a program of Linux
+_LOADER = re.compile(rb"/[\w./-]+/ld[\w-]*\.so[\w.]*")
+_WIDTH, _PROCESSOR = slice(4, 5), slice(18, 20)
+# The first line that begins with #!, behind comments or a byte order mark.
+_INTERPRETER = re.compile(rb"(?:\xef\xbb\xbf)?(?:[ \t]*(?:#(?!!)[^\n]*)?\n)*#!([^\n]*\n?)")
+_AFTER_INSTALL = frozenset(("run", "restart_command", "verify_command", "undrain_command")) | {
+    phase.command for phase in StepPhase
+}
+_AFTER_PREPARE = _AFTER_INSTALL | {"drain_command", "install_command"}
+
+
+class Lack(NamedTuple):
+    """What a command needs and does not have; `hint`: what to do about it."""
+
+    what: str
+    hint: str
+
+
+def brought_by(steps: Container[str]) -> frozenset[str]:
+    """Return the commands whose programs steps of a node upgrade may bring."""
+    if "prepare" in steps:
+        return _AFTER_PREPARE
+    return _AFTER_INSTALL if "install" in steps else frozenset()
+
+
+def missing_programs(
+    settings: AgentSettings, brought: Container[str], version: str
+) -> Iterator[ConfigError]:
+    """Find commands in the settings that cannot be run.
+
+    Args:
+        settings: of the agent.
+        brought: commands whose programs need not be there yet.
+        version: whose program is run.
+    """
+    for where, command in settings.commands():
+        argv = split_command(where, command)
+        if where == "run":
+            argv = [word.replace(_VERSION, version) for word in argv]
+        if "{" in argv[0] or (where in brought and find_program(argv[0]) is None):
+            continue
+        lack = find_lack(argv)
+        if lack is None and where == "run" and settings.run_listen:
+            lack = _lack_of_sockets(argv)
+        if lack is not None:
+            yield ConfigError(masked(f"{where} {command!r} needs {lack.what}"), hint=lack.hint)
+
+
+def with_lookup(look_up: LookUp, prepare: RunStep | None) -> RunStep:
+    """Extend the prepare step, which may bring programs.
+
+    No node is drained while a command of a later step cannot run.
+    """
+
+    async def run(context: TurnContext) -> str | None:
+        note = None if prepare is None else await call(prepare, context)
+        for problem in look_up(context.version):
+            raise problem
+        return note
+
+    return run
+
+
+def find_program(name: str) -> str | None:
+    """Return the path of a program; None if it is missing or cannot be executed."""
+    return which(located(name) if os.sep in name else name)
+
+
+def find_lack(argv: Sequence[str]) -> Lack | None:
+    """Return what a command lacks, as far as that can be seen without running it."""
+    program = find_program(argv[0])
+    if program is None:
+        if Path(located(argv[0])).is_file():
+            hint = f"make it executable: chmod +x {argv[0]}"
+        elif _ASSIGNMENT.match(argv[0]):
+            hint = "variables need env before them, as in: env PORT=80 myapp"
+        elif os.sep in argv[0]:
+            hint = _quote(argv) or _install(argv[0])
+        elif argv[0] in _OF_SHELLS:
+            hint = f"only shells know it: use sh -c '{argv[0]} ...'"
+        else:
+            hint = "install it, or give its whole path: it is not in the PATH of the agent"
+        return Lack(f"{argv[0]}, which is missing or not executable", hint)
+    name = Path(program).name
+    if name == "env" or name in _STARTERS:
+        behind = _behind_env(argv[1:]) if name == "env" else _without(_OPTION, argv[1:])
+        return find_lack(behind) if behind else None
+    return _lack_of_file(program) or _lack_of_argument(name, argv[1:])
+
+
+def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
+    """Find a program that is known to keep the sockets of `run_listen` from the server."""
+    for found in calls(argv):
+        if found.is_last and (name := Path(found.argv[0]).name) in ("npm", "npx"):
+            what = f"the sockets of run_listen, which {name} does not pass on"
+            return Lack(what, "start the server directly, as in: node server.js")
+    return None
+
+
+def _quote(argv: Sequence[str]) -> str:
+    """Say that a path needs quotes if its blanks have made it several words; "" if not."""
+    for end in range(2, len(argv) + 1):
+        path = " ".join(argv[:end])
+        if Path(located(path)).is_file():
+            return f"quote the path, because it has a blank: '{path}'"
+    return ""
+
+
+def _install(path: str) -> str:
+    hint = "install it, or correct the setting"
+    if Path(path).is_absolute():
+        return hint
+    lost = lost_directory()
+    return lost or f"{hint}; relative paths count from {working_directory().absolute()}"
+
+
+def _without(options: re.Pattern[str], words: Sequence[str]) -> Sequence[str]:
+    return [*dropwhile(options.fullmatch, words)]
+
+
+def _behind_env(words: Sequence[str]) -> Sequence[str]:
+    """Return the command that `env` runs; nothing if its options may change what is found."""
+    for number, word in enumerate(words):
+        if word.startswith("PATH=") or (word.startswith("-") and word not in ("-i", "-S")):
+            return ()
+        if "=" not in word and not word.startswith("-"):
+            return words[number:]
+    return ()
+
+
+def _beginning(path: str) -> bytes:
+    with suppress(OSError), Path(path).open("rb") as file:  # some may only be executed
+        return file.read(_FIRST_BYTES)
+    return b""
+
+
+def _is_foreign(program: bytes) -> bool:
+    """Check whether a program of Linux is for another processor, which nothing emulates."""
+    own = _beginning(sys.executable)
+    if not program.startswith(_ELF) or program[_WIDTH] != own[_WIDTH]:
+        return False
+    emulators = Path("/proc/sys/fs/binfmt_misc").glob("qemu-*")
+    return program[_PROCESSOR] != own[_PROCESSOR] and not any(emulators)
+
+
+def _has_carriage_returns(text: bytes) -> bool:
+    return text.partition(b"\n")[0].endswith(b"\r")
+
+
+def _lack_of_file(path: str) -> Lack | None:
+    """Return what a program lacks by its first bytes: most scripts name an interpreter there."""
+    beginning = _beginning(path)
+    if _is_foreign(beginning):
+        hint = f"install the build for {platform.machine()}"
+        return Lack(f"{path}, which is built for another kind of processor", hint)
+    loader = _LOADER.search(beginning) if beginning.startswith(_ELF) else None
+    if loader is not None and not Path(loader[0].decode()).exists():
+        hint = f"install the build of {path} for the C library of this system"
+        return Lack(f"{loader[0].decode()}, which loads {path}, and which is missing", hint)
+    found = None if b"\0" in beginning else _INTERPRETER.match(beginning)
+    if found is None:
+        return None
+    if _has_carriage_returns(found[1]):
+        return _carriage_returns(path)
+    interpreter, _, rest = found[1].decode(errors="replace").strip().partition(" ")
+    words = [interpreter]
+    if Path(interpreter).name == "env":
+        rest = rest.strip()
+        words = [*_behind_env(rest.split() if rest.startswith("-") else [rest])[:1]] or words
+    if not beginning.startswith(b"#!"):  # sh runs it in any case
+        if SHELL.fullmatch(Path(words[0]).name):
+            return None
+        return Lack(
+            f"{path}, which does not begin with #!, so sh would run it, not {words[0]}",
+            "remove what precedes #! in it, which may be an invisible byte order mark",
+        )
+    if find_program(words[0]) is None:
+        hint = f"install it, or correct the first line of {path}"
+        return Lack(f"{words[0]}, which {path} names in its first line, and which is missing", hint)
+    return None
+
+
+def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
+    """Return what the script lacks that a shell or Python gets as its first argument."""
+    is_shell = SHELL.fullmatch(program) is not None
+    arguments = _without(_FLAGS, arguments)
+    if not (is_shell or _PYTHON.fullmatch(program)) or not arguments:
+        return None
+    script = arguments[0]
+    if script.startswith("-") or "{" in script:
+        return None
+    path = located(script)
+    if not Path(path).exists():
+        found = which(script) if is_shell else None
+        return None if found else Lack(f"{script}, which is missing", _install(script))
+    if is_shell and _has_carriage_returns(_beginning(path)):
+        return _carriage_returns(script)
+    return None
+
+
+def _carriage_returns(path: str) -> Lack:
+    return Lack(
+        f"{path}, whose lines end with a carriage return (CRLF), as on Windows",
+        f"remove them: sed -i 's/\\r$//' {path}",
+    )

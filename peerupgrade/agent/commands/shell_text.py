@@ -1,0 +1,107 @@
+"""Finds the programs that a command runs, also behind `sudo`, in `sh -c` and in shell scripts.
+
+This is no parser of the shell's language. It recognizes the usual ways to write a command, and
+callers must be safe if it misses one.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import dropwhile, pairwise
+from pathlib import Path
+from shutil import which
+from typing import NamedTuple
+
+from peerupgrade.agent.config.working_directory import located
+from peerupgrade.reading import bounded
+
+SHELL = re.compile(r"(ba|da|a|k|z)?sh")
+# What may precede a program: words of the shell, and variables.
+_PREFIX = re.compile(r"if|then|elif|else|while|until|do|exec|!|\{|\w+=.*")
+_STARTERS = re.compile(
+    r"sudo|doas|su|env|nohup|setsid|nice|ionice|timeout|flock|chroot|nsenter|busybox|systemd-run"
+)
+_SEPARATORS = "();&|\n"
+_COMMENT = re.compile(r"(?m)(?:^|(?<=\s))#.*$")
+_SHELL_SCRIPT = re.compile(rb"#![^\n]*[/ ](ba|da|a|k|z)?sh\b")
+_SUCCEEDS = (["exit"], ["then", "exit"], ["exit", "0"])
+_DEPTH_MAX = 4  # scripts may call each other
+_FIRST_BYTES = 256
+
+
+class Call(NamedTuple):
+    """A program that a command may run.
+
+    Attributes:
+        argv: the program and its arguments.
+        is_last: whether the command succeeds only after running it as its last action.
+    """
+
+    argv: Sequence[str]
+    is_last: bool
+
+
+def calls(argv: Sequence[str], *, is_last: bool = True, depth: int = 0) -> Iterator[Call]:
+    """Yield the command itself, and what it may run in turn."""
+    argv = [*dropwhile(_PREFIX.fullmatch, argv)]
+    if not argv or depth > _DEPTH_MAX:
+        return
+    yield Call(argv, is_last)
+    name = Path(argv[0]).name
+    if _STARTERS.fullmatch(name):  # each has its own options, so any word may be the program
+        for start in range(1, len(argv)):
+            if _is_program(argv[start]) and not _STARTERS.fullmatch(argv[start]):
+                yield from calls(argv[start:], is_last=is_last, depth=depth + 1)
+                break
+    for inner in _commands_in(_script_of(argv)):
+        yield from calls(inner.argv, is_last=is_last and inner.is_last, depth=depth + 1)
+
+
+def _is_program(word: str) -> bool:
+    """Tell the program behind a starter from its options; sudo also finds those in sbin."""
+    return _path_of(word) is not None or word in ("reboot", "shutdown", "systemctl")
+
+
+def _path_of(program: str) -> str | None:
+    return which(located(program) if "/" in program else program)
+
+
+def _script_of(argv: Sequence[str]) -> str:
+    """Return the text that a shell runs for a command; "" if it is not a shell script."""
+    name, path = Path(argv[0]).name, _path_of(argv[0])
+    with suppress(OSError, ValueError):
+        if SHELL.fullmatch(name) or name in ("su", "flock", ".", "source"):
+            for option, text in pairwise(argv[1:]):
+                if re.fullmatch(r"-[a-z]*c", option):
+                    return text
+            files = (Path(located(word)) for word in argv[1:])
+            script = next((file for file in files if file.is_file()), None)
+            return "" if script is None else bounded.file_text(script)
+        if path is not None:
+            with Path(path).open("rb") as file:
+                if _SHELL_SCRIPT.match(file.read(_FIRST_BYTES)):
+                    return bounded.file_text(path)
+    return ""
+
+
+def _commands_in(script: str) -> list[Call]:
+    """Split a script into its simple commands, as far as its quotes can be followed."""
+    text = _COMMENT.sub("", script).replace("\\\n", " ")
+    words = shlex.shlex(text, posix=True, punctuation_chars=_SEPARATORS)
+    words.whitespace, words.whitespace_split, words.commenters = " \t\r", True, ""
+    found: list[tuple[str, list[str]]] = [("", [])]  # each with the separator before it
+    with suppress(ValueError):
+        for word in words:
+            if word and not word.strip(_SEPARATORS):
+                found.append((word, []))
+            else:
+                found[-1][1].append(word)
+    found = [(separator, argv) for separator, argv in found if argv]
+    last_chain = next((one for one, _argv in reversed(found) if one.strip() != "&&"), "")
+    may_end_early = "||" in last_chain or any(argv[-2:] in _SUCCEEDS for _one, argv in found)
+    return [
+        Call(argv, is_last=argv is found[-1][1] and not may_end_early) for _separator, argv in found
+    ]

@@ -1,0 +1,90 @@
+"""Splits the commands of settings into arguments; no shell is involved."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import signal
+from contextlib import suppress
+from difflib import get_close_matches
+
+from peerupgrade.errors import ConfigError
+from peerupgrade.wording.secrecy import masked
+
+UNKNOWN_STATUS = 256  # one more than the highest exit status
+_PLACEHOLDER = re.compile(r"(?<!\$)\{(\w+)\}")
+_QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"|\\.", re.DOTALL)
+_NEEDS_SHELL = re.compile(
+    r"(?<!\S)(?:\d*[<>]\S*|&&|\|\|?|&|;|~/\S*)(?!\S)|(?<=\S);(?!\S)|\$[\w({]|`"
+)
+# In place of the hyphen of an option, or of the quote behind `sh -c`. Elsewhere they may be text.
+_TYPOGRAPHIC = re.compile(r"(?<!\S)[–—](?=\w)|(?<= -c )[“”„‘’]")  # noqa: RUF001
+
+
+def command_label(setting: str, command: str) -> str:
+    """Return how messages name a command: by its setting and its text, without secrets."""
+    return masked(f"{setting} {command!r}")
+
+
+def split_command(where: str, command: str) -> list[str]:
+    """Split a command into its arguments as a shell would.
+
+    Args:
+        where: setting and value, for the messages.
+        command: the command.
+
+    Raises:
+        ConfigError: the command is empty, cannot be split, or needs a shell.
+    """
+    found = _NEEDS_SHELL.search(_QUOTED.sub("''", command))
+    if found is not None:
+        raise ConfigError(
+            f"{where} has {found.group()!r}, but it runs without a shell",
+            hint=f"use sh -c {masked(shlex.quote(command))}, or quote it if it is an argument",
+        )
+    found = _TYPOGRAPHIC.search(_QUOTED.sub("''", command))
+    if found is not None:
+        raise ConfigError(
+            f"{where} has {found.group()!r}, which is neither a quote nor a hyphen for programs",
+            hint="write ', \" or -: text programs and web pages replace them",
+        )
+    try:
+        argv = shlex.split(command)
+    except ValueError as error:
+        raise ConfigError(f"{where} cannot be split", hint=str(error)) from error
+    if not argv:
+        raise ConfigError(f"{where} is empty", hint="give a program and its arguments")
+    return argv
+
+
+def check_placeholders(where: str, command: str, *known: str, others: bool = False) -> None:
+    """Check that all placeholders are known.
+
+    Args:
+        where: setting and value, for the message.
+        command: the command.
+        known: names of placeholders.
+        others: the command may have braces of its own, as in `awk '{print}'`, so only names that
+            resemble a known one are refused.
+
+    Raises:
+        ConfigError: names the unknown one, and the closest match.
+    """
+    for name in _PLACEHOLDER.findall(command):
+        if name not in known:
+            close = get_close_matches(name, known, n=1)
+            if others and not close:
+                continue
+            hint = f"did you mean {{{close[0]}}}?" if close else "the only placeholder is {version}"
+            raise ConfigError(f"{where} has the unknown placeholder {{{name}}}", hint=hint)
+
+
+def exit_words(status: int, ended: str = "exited") -> str:
+    """Describe how a program ended."""
+    if status == UNKNOWN_STATUS:
+        return f"{ended} with an unknown status"
+    if status >= 0:
+        return f"{ended} with status {status}"
+    with suppress(ValueError):
+        return f"was killed by {signal.Signals(-status).name}"
+    return f"was killed by signal {-status}"

@@ -1,0 +1,318 @@
+"""Reads settings from all sources. Options override the environment, which overrides a TOML file.
+
+Some settings are alternatives, for example `installed` and `installed_command`. A source that gives
+one of them overrides all of them in the lower sources.
+
+cyclopts could read the same sources, but it would turn the number 1.10 in a TOML file into the
+version "1.1", has no alternatives, and cannot read the sources again on SIGHUP.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, get_origin
+
+from peerupgrade import settings
+from peerupgrade.agent.config import settings as agent_settings
+from peerupgrade.agent.config.command_line import split_command
+from peerupgrade.agent.config.settings import AgentSettings, CheckSettings
+from peerupgrade.agent.config.working_directory import located
+from peerupgrade.compat.names import SETTINGS as OLD_SETTINGS
+from peerupgrade.compat.names import rename_settings
+from peerupgrade.errors import ConfigError
+from peerupgrade.reading import texts
+from peerupgrade.reading.declarations import Declaration, check
+from peerupgrade.reading.toml_file import read_toml
+from peerupgrade.settings import Settings
+
+_log = logging.getLogger(__name__)
+
+DEFAULT_FILE = "peerupgrade.toml"
+# Groups of settings in the order of `--help`, the most used ones first.
+_GROUPS = (
+    *(settings.NODE, settings.VERSION, settings.STORE),
+    *(agent_settings.PROGRAM, agent_settings.HEALTH, agent_settings.UPGRADE),
+    *(agent_settings.NOTIFICATIONS, settings.HTTP, settings.GOSSIP, settings.MEMBERSHIP),
+    agent_settings.LOG,
+)
+DECLARED = {
+    declared.name: declared
+    for declared in sorted(
+        (*settings.DECLARED.values(), *agent_settings.DECLARED.values()),
+        key=lambda declared: _GROUPS.index(declared.group),
+    )
+}
+# Settings whose names can also be labels. A misplaced secret would be published as a label, and a
+# misplaced command would run at the wrong time.
+_HARMLESS = frozenset(
+    name
+    for name, one in DECLARED.items()
+    if not (one.secret or one.hidden or name == "run")
+    and not name.endswith(("_command", "_commands", "_file"))
+)
+# Variables that are not settings: other commands read them, or programs receive them.
+_OTHER_VARIABLES = frozenset(
+    f"PEERUPGRADE_{name}"
+    for name in (
+        *("CLIENT_CERTIFICATE", "CONFIG", "DEBUG", "REDIS_SERVER", "SERVER"),
+        *("ACTING", "ACTING_FILE", "BEFORE", "PREVIOUS", "STARTED_AS", "STEP", "URL", "VERSION"),
+        *("BY", "EVENT", "ID", "TEXT"),
+    )
+)
+_OURS = re.compile(r"PEER_?UPGRADE_", re.IGNORECASE)
+# It describes its services to all pods, also one that is called peerupgrade.
+_OF_KUBERNETES = re.compile(r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_[A-Z]+(_\w+)?)?)$")
+_PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
+
+
+@dataclass(frozen=True, slots=True)
+class Configuration:
+    """Settings from all sources.
+
+    Attributes:
+        node: settings of the node, by name.
+        agent: settings of the agent.
+    """
+
+    node: Mapping[str, Any]
+    agent: AgentSettings
+
+    def value(self, setting: str) -> Any:
+        """Return a setting of the node or of the agent, or its default."""
+        return self.node.get(setting, getattr(self.agent, setting, DECLARED[setting].default))
+
+    def settings_with(self, installed: str) -> Settings:
+        """Make the settings of a node with this installed version.
+
+        Raises:
+            ConfigError: a setting is missing or wrong.
+        """
+        if "name" not in self.node and not (self.value("ephemeral") or self.value("observer")):
+            raise ConfigError(
+                "the node has no name",
+                hint="give --name, PEERUPGRADE_NAME, or name above the tables of a TOML file",
+            )
+        return Settings(**{**self.node, "installed": installed})
+
+
+def read_configuration(options: Mapping[str, Any], file: str | None) -> Configuration:
+    """Read all sources.
+
+    Args:
+        options: settings given on the command line, by name.
+        file: path of the TOML file. Default: `PEERUPGRADE_CONFIG`, else `peerupgrade.toml` if that
+            exists.
+
+    Raises:
+        ConfigError: a source cannot be read, or gives an unknown setting or a wrong value.
+    """
+    chosen: dict[str, Any] = {}
+    for source in (_from_file(file), _from_environment()):
+        _merge(chosen, source)
+    _turn_off(chosen, [name for name, value in options.items() if _is_turned_off(name, value)])
+    _merge(chosen, _from_options(options))
+    for name in ("store", "token"):
+        path = chosen.get(f"{name}_file")
+        if path:
+            chosen[name] = texts.read_value(located(path), f"{name}_file")
+    return Configuration(
+        node={name: value for name, value in chosen.items() if name in settings.DECLARED},
+        agent=AgentSettings(
+            **{name: value for name, value in chosen.items() if name in agent_settings.DECLARED}
+        ),
+    )
+
+
+def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
+    for names in _alternatives():
+        _override(chosen, source, names)
+    chosen |= source
+
+
+def _is_empty(name: str, option: Any) -> bool:
+    """Check for an empty option, unless the setting has its own meaning for an empty value."""
+    return not DECLARED[name].is_given("".join(option) if isinstance(option, tuple) else option)
+
+
+def _is_turned_off(name: str, option: Any) -> bool:
+    """Check for an empty option of a setting that can be empty, unlike `name` or `cluster`."""
+    return _is_empty(name, option) and DECLARED[name].default in ("", (), {})
+
+
+def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
+    """Apply empty options. Each says what it overrides, since it may be an unset shell variable."""
+    for name in names:
+        for overridden in (name, f"{name}_file"):
+            if chosen.pop(overridden, None):
+                texts.warn_once(
+                    f"{_option_name(name)} is empty, which turns off {overridden} of the file or"
+                    " the environment"
+                )
+
+
+def _alternatives() -> Iterator[tuple[str, ...]]:
+    found = defaultdict[str, list[str]](list)
+    for name, declared in DECLARED.items():
+        if declared.instead_of:
+            found[declared.instead_of].append(name)
+    for name, others in found.items():
+        yield name, *others
+
+
+def _override(chosen: dict[str, Any], source: Mapping[str, Any], names: tuple[str, ...]) -> None:
+    given = [name for name in names if name in source]
+    if len(given) > 1:
+        raise ConfigError(f"{' and '.join(given)} are alternatives", hint="give only one of them")
+    if given:
+        for name in names:
+            chosen.pop(name, None)
+
+
+# --- sources --------------------------------------------------------------------------------------
+
+
+def _from_file(file: str | None) -> dict[str, Any]:
+    asked = file or texts.variable("PEERUPGRADE_CONFIG")
+    path = Path(located(texts.whole_path("the path of the settings", asked or DEFAULT_FILE)))
+    if not asked and not path.exists():
+        return {}
+    known = [*DECLARED, *OLD_SETTINGS]
+    found = read_toml(path, known, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
+    _warn(rename_settings(found))
+    if isinstance(found.get("steps"), dict):
+        found["steps"] = _step_words(found["steps"], f"steps in {path}")
+    return {
+        name: _checked(DECLARED[name], value, f"{name} in {path}")
+        for name, value in found.items()
+        if DECLARED[name].is_given(value)
+    }
+
+
+def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
+    """Convert tables [steps.NAME] to the form that the other sources use."""
+    words = []
+    for name, options in tables.items():
+        if not isinstance(options, dict):
+            raise ConfigError(f"{where} has {name} = {options!r}", hint=f"give [steps.{name}]")
+        words += [name, *(f"{name}.{option}={value}" for option, value in options.items())]
+    return words
+
+
+def _from_environment() -> dict[str, Any]:
+    """Read the environment. Commands contain spaces, so a list of them is quoted as in a shell."""
+    names = map(variable_name, (*DECLARED, *OLD_SETTINGS))
+    environment = {name: texts.variable(name) for name in names if name in os.environ}
+    _warn(rename_settings(environment, variable_name))
+    found = {}
+    for name, declared in DECLARED.items():
+        if declared.is_table:
+            continue
+        variable = variable_name(name)
+        text = environment.get(variable)
+        if text is None or not declared.is_given(text):
+            continue
+        value: Any = text
+        if get_origin(declared.plain) is tuple:
+            value = [texts.plain(item) for item in texts.items(text)]
+        elif get_origin(declared.plain) is Mapping:
+            is_quoted = name.endswith("_commands")
+            words = split_command(variable, text) if is_quoted else texts.items(text)
+            value = {key: texts.plain(one) for key, one in _pairs(words, variable).items()}
+        found[name] = _checked(declared, value, variable, strict=False)
+    return found
+
+
+def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    found = {}
+    for name, value in options.items():
+        if _is_empty(name, value):
+            continue
+        option = _option_name(name)
+        kind, given = get_origin(DECLARED[name].plain), value
+        if _has_items(name):
+            given = tuple(item for word in value for item in texts.option_items(word))
+        if kind is Mapping:
+            given = _pairs(given, option)
+        found[name] = _checked(DECLARED[name], given, option)
+    return found
+
+
+def _has_items(name: str) -> bool:
+    """Check whether commas separate the items of a setting; in a command they do not."""
+    return get_origin(DECLARED[name].plain) in (tuple, Mapping) and not name.endswith("_commands")
+
+
+def _pairs(words: Iterable[str], where: str) -> dict[str, str]:
+    found = {}
+    for word in words:
+        key, equals, value = word.partition("=")
+        if not key or not equals:
+            raise ConfigError(f"{where} is {word!r}", hint="give KEY=VALUE")
+        found[key] = value
+    return found
+
+
+def _checked(declared: Declaration, value: object, where: str, *, strict: bool = True) -> Any:
+    if declared.deprecated:
+        _log.warning(declared.deprecation(where))
+    found = check(where, value, declared.kind, hidden=declared.hidden, strict=strict)
+    if not declared.is_path:
+        return found
+    if isinstance(found, tuple):
+        return tuple(texts.whole_path(where, one) for one in found)
+    return texts.whole_path(where, found)
+
+
+# --- warnings -------------------------------------------------------------------------------------
+
+
+def _warn(texts: Iterable[str]) -> None:
+    for text in texts:
+        _log.warning(text)
+
+
+def warnings(options: Mapping[str, Any]) -> Iterator[str]:
+    """Warn about values that may not mean what they seem to, and about visible passwords."""
+    known = {variable_name(name): one for name, one in DECLARED.items() if not one.is_table}
+    for variable in sorted(os.environ.keys() & known):
+        value = texts.variable(variable)
+        if not known[variable].is_given(value):
+            yield f"{variable} is empty and counts as not given"
+        elif value != os.environ[variable].strip():
+            yield f"{variable} has quotes around its value, which are ignored"
+        if _has_items(known[variable].name):
+            yield from texts.readings(variable, texts.unquoted_words(value))
+    for name, given in options.items():
+        if _is_empty(name, given) and not _is_turned_off(name, given):
+            yield f"{_option_name(name)} cannot be empty, so it counts as not given"
+        elif _has_items(name):
+            yield from texts.readings(_option_name(name), given)
+    others = _OTHER_VARIABLES | set(map(variable_name, OLD_SETTINGS))
+    for variable in sorted(os.environ.keys() - known - others):
+        if _OURS.match(variable) and not _OF_KUBERNETES.search(variable):
+            close = get_close_matches(variable.upper(), known, n=1, cutoff=0.8)
+            hint = f"did you mean {close[0]}?" if close else "see peerupgrade settings"
+            yield f"{variable} is not a setting and has no effect: {hint}"
+    for name in ("store", "lock_servers"):
+        given = options.get(name, ())
+        if any(map(_PASSWORD.search, (given,) if isinstance(given, str) else given)):
+            yield (
+                f"the password in {_option_name(name)} is visible to every user of this"
+                f" machine: give it as {variable_name(name)} instead"
+            )
+
+
+def _option_name(setting: str) -> str:
+    return f"--{setting.replace('_', '-')}"
+
+
+def variable_name(setting: str) -> str:
+    """Return the environment variable of a setting."""
+    return f"PEERUPGRADE_{setting.upper()}"

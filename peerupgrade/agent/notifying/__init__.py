@@ -1,0 +1,1 @@
+"""Tells others what happens: people, other programs and the service manager."""

@@ -1,0 +1,1 @@
+"""The log of the agent, and the output of its program and commands."""

@@ -1,0 +1,96 @@
+"""Copies the output of programs: to the log for operators, and to this process's stderr."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from threading import Lock, Thread
+
+from peerupgrade.agent.output.log_and_traces import STDERR
+from peerupgrade.agent.output.output_log import OUTPUT_LOG
+from peerupgrade.wording.secrecy import masked
+
+_TAIL_BYTES_MAX = 4096
+_CHUNK_BYTES = 65536
+_REST_S = 5.0  # the last output arrives within this time, also on a busy machine
+_LINES_KEPT = 5
+_PATIENCE_S = 5.0  # for a slow reader of stderr
+
+
+class Lines:
+    """Splits output into lines, and adds them to the log; `source`: as for `OutputLog.add`."""
+
+    def __init__(self, source: str) -> None:
+        self._source = source
+        self._rest = b""
+
+    def add(self, data: bytes) -> None:
+        """Add output, whose last line may be incomplete."""
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        if len(self._rest) > _CHUNK_BYTES:
+            lines, self._rest = [*lines, self._rest], b""
+        OUTPUT_LOG.add(self._source, b"\n".join(lines).decode(errors="replace"))
+
+    def end(self) -> None:
+        """Add the last line, if nothing has ended it."""
+        OUTPUT_LOG.add(self._source, self._rest.decode(errors="replace"))
+
+
+class ProgramOutput:
+    """Output of a long-running program: copied to this process's stderr, with its end kept.
+
+    A thread copies it, because stderr may be a pipe with a slow reader.
+
+    Attributes:
+        to: write end of the pipe, for the program.
+        source: read end. The program keeps it open, or it would die at its next output (SIGPIPE) if
+            it outlived its agent.
+    """
+
+    def __init__(self) -> None:
+        self.source, self.to = os.pipe()
+        self._closing = Lock()
+        self._is_closed = False
+        self._tail = b""
+        self._copying = Thread(target=self._copy, name="program-output", daemon=True)
+
+    @classmethod
+    def adopted(cls, source: int) -> ProgramOutput:
+        """Continue with the pipe of a running program."""
+        output = cls()
+        os.close(output.source)
+        output.source = source
+        output.start()
+        return output
+
+    def start(self) -> None:
+        """Start copying; the program has inherited its end of the pipe."""
+        os.close(self.to)
+        self._copying.start()
+
+    def _copy(self) -> None:
+        lines = Lines("program")
+        while data := os.read(self.source, _CHUNK_BYTES):
+            lines.add(data)
+            self._tail = (self._tail + data)[-_TAIL_BYTES_MAX:]
+            STDERR.write(data, _PATIENCE_S)
+        lines.end()
+        with self._closing:
+            os.close(self.source)
+            self._is_closed = True
+
+    def hand_over(self) -> int:
+        """Return a descriptor from which the next agent of this process reads the rest.
+
+        The program may have closed its output, or just ended: then there is nothing to read.
+        """
+        with self._closing:
+            if self._is_closed:
+                return os.open(os.devnull, os.O_RDONLY)
+            return os.dup(self.source)
+
+    async def last_lines(self) -> str:
+        """Return the last lines as one, after the program has ended."""
+        await asyncio.to_thread(self._copying.join, _REST_S)
+        lines = self._tail.decode(errors="replace").splitlines()
+        return masked(" | ".join([line.strip() for line in lines if line.strip()][-_LINES_KEPT:]))

@@ -1,0 +1,1 @@
+"""Asks the program and its surroundings about health, versions and measured values."""

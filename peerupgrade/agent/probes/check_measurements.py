@@ -1,0 +1,108 @@
+"""Measures the `[[checks]]` of the settings: a Prometheus query, a URL or a command.
+
+`{node}` in any of them is the name of the node that is measured.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from peerupgrade.agent.commands.command_runs import ask_program
+from peerupgrade.agent.config.settings import AgentSettings, CheckSettings
+from peerupgrade.agent.probes.health_probes import check_url, fetch
+from peerupgrade.core.model.checks import Check
+from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.runtime.program.upgrade_checks import Measure
+
+_NODE = "{node}"
+
+
+def upgrade_checks(settings: AgentSettings) -> Iterator[tuple[Check, Measure]]:
+    """Yield the checks in the settings.
+
+    Raises:
+        ConfigError: one contradicts itself.
+    """
+    for one in settings.checks:
+        sources = [text for text in (one.query, one.url, one.command) if text]
+        if len(sources) != 1:
+            raise _wrong(one, f"{len(sources)} things to measure", "give query, url or command")
+        if bool(one.query) != bool(one.prometheus):
+            raise _wrong(one, "only one of query and prometheus", "give both")
+        if one.at_most_times is not None and _NODE not in sources[0]:
+            raise _wrong(one, "at_most_times, but measures all nodes alike", f"use {_NODE} in it")
+        check = Check(
+            name=one.name,
+            at_least=one.at_least,
+            at_most=one.at_most,
+            at_most_times=one.at_most_times,
+            samples=one.samples,
+            interval_s=one.interval_s,
+        )
+        yield check, partial(_measure, one, settings)
+
+
+def _wrong(one: CheckSettings, what: str, hint: str) -> ConfigError:
+    return ConfigError(f"the check {one.name!r} has {what}", hint=hint)
+
+
+async def _measure(one: CheckSettings, settings: AgentSettings, node: str) -> float:
+    if one.query:
+        return await _ask_prometheus(one.prometheus, one.query.replace(_NODE, node))
+    if one.url:
+        return await _success(one.url.replace(_NODE, node), settings.health_timeout_s)
+    return await _run(one, settings.health_timeout_s, node)
+
+
+async def _success(url: str, timeout_s: float) -> float:
+    """Return 1 if a request succeeds, else 0. So the mean of the samples is the success ratio."""
+    try:
+        await check_url(url, timeout_s=timeout_s)
+    except UnavailableError:
+        return 0.0
+    return 1.0
+
+
+async def _run(one: CheckSettings, timeout_s: float, node: str) -> float:
+
+    command = one.command.replace(_NODE, node)
+    where = f"the check {one.name}"
+    text = await ask_program(where, command, timeout_s=timeout_s, answer="a number")
+    try:
+        return float(text)
+    except ValueError:
+        raise ConfigError(f"it printed {text[:100]!r} instead of a number") from None
+
+
+class _Data(Struct, rename="camel"):
+    """Result of a query; a series has its labels and its newest value."""
+
+    result_type: str = ""
+    result: Any = ()
+
+
+class _Answer(Struct):
+    data: _Data = msgspec.field(default_factory=_Data)
+
+
+async def _ask_prometheus(server: str, query: str) -> float:
+    """Return the value of a query that has exactly one."""
+    text = await fetch(f"{server.rstrip('/')}/api/v1/query", query=query)
+    try:
+        data = msgspec.json.decode(text, type=_Answer).data
+        if data.result_type == "scalar":
+            return float(data.result[1])
+        found = [float(series["value"][1]) for series in data.result]
+    except (msgspec.MsgspecError, ValueError, TypeError, LookupError, RecursionError) as error:
+        raise UnavailableError("this is not the answer of a Prometheus server") from error
+    if len(found) != 1:
+        raise UnavailableError(
+            f"the query has {len(found)} values",
+            hint="combine them, for example with sum()" if found else "there is no data yet",
+        )
+    return found[0]

@@ -1,0 +1,263 @@
+"""Probes the program beside a node: is it healthy, and which version does it run?"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from itertools import islice, takewhile
+from pathlib import Path
+from socket import socket
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from urllib.parse import urlsplit
+
+import msgspec
+
+from peerupgrade.agent.commands.command_runs import ask_program
+from peerupgrade.agent.config.command_line import command_label
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.core.membership.health import Probing
+from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.reading import bounded
+from peerupgrade.reading.texts import decode, plain
+from peerupgrade.runtime.program.health_checks import HealthCheck
+from peerupgrade.settings import is_loopback, split_address
+from peerupgrade.wording.secrecy import masked
+
+if TYPE_CHECKING:
+    from aiohttp import ClientResponse
+
+
+Connect: TypeAlias = Callable[[tuple[Any, ...]], socket]
+
+_HEALTHY = range(200, 400)
+_PORTS = {"http": 80, "https": 443}
+_LISTENS = "0A"  # state of a socket in /proc/net/tcp
+_ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
+_ERROR_BYTES_MAX, _ERROR_CHARS_MAX = 1 << 16, 300
+
+
+class Route(NamedTuple):
+    """The way that a request takes.
+
+    Attributes:
+        target: path of a socket, or host and port, that gets it as plain HTTP; None: see the URL.
+        connect: makes its socket, unless that is a Unix socket.
+    """
+
+    target: str | tuple[str, int] | None = None
+    connect: Connect | None = None
+
+
+_DIRECT = Route()
+
+
+def health_checks(settings: AgentSettings) -> list[HealthCheck]:
+    """Make one check for each configured probe.
+
+    Raises:
+        ConfigError: an address cannot be used.
+    """
+    checks: list[HealthCheck] = []
+    if settings.health_url:
+        checks.append(partial(check_url, settings.health_url))
+    if settings.health_address:
+        checks.append(partial(_check_address, *split_address(settings.health_address)))
+    if settings.health_command:
+        checks.append(partial(check_command, settings.health_command, settings.health_timeout_s))
+    return checks
+
+
+def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[HealthCheck]:
+    """Make a check that reports restarts of a program that the agent does not run.
+
+    Probes miss a short restart. It leaves a trace, though: the probed port has a new socket.
+    """
+    addresses = [(urlsplit(settings.health_url).hostname or "", port_of(settings.health_url))]
+    if settings.health_address:
+        addresses.append(split_address(settings.health_address))
+    known = {port: set[str]() for host, port in addresses if port and is_loopback(host)}
+
+    async def check() -> None:
+        before = dict(known)
+        for port, sockets in before.items():
+            known[port] = await asyncio.to_thread(_listeners, port) or sockets
+        if any(sockets and sockets.isdisjoint(known[port]) for port, sockets in before.items()):
+            report()
+
+    return [check] if known and not settings.run else []
+
+
+def _listeners(port: int) -> set[str]:
+    """Return the inodes of the sockets that listen on a port; none without Linux."""
+    found = set[str]()
+    for name in ("tcp", "tcp6"):
+        with suppress(OSError), Path("/proc/net", name).open() as table:
+            # Listening sockets come first, and a busy server has very many others.
+            rows = takewhile(lambda row: row[3] == _LISTENS, map(str.split, islice(table, 1, None)))
+            found |= {row[9] for row in rows if row[1].endswith(f":{port:04X}")}
+    return found
+
+
+def running_version(settings: AgentSettings) -> Callable[[], Awaitable[str]] | None:
+    """Make a function that asks the program for its version; None if that is not configured."""
+    if settings.version_url:
+        return partial(_version_at, settings.version_url)
+    if settings.version_command:
+        return partial(
+            version_by, "version_command", settings.version_command, settings.health_timeout_s
+        )
+    return None
+
+
+def probing(settings: AgentSettings) -> Probing:
+    """Interval and thresholds of the probes."""
+    return Probing(
+        interval_s=settings.health_interval_s,
+        timeout_s=settings.health_timeout_s,
+        failures=settings.health_failures,
+        successes=settings.health_successes,
+        wait_s=settings.step_timeout_s,
+        window=settings.health_window,
+        ratio=settings.health_ratio,
+        required=bool(settings.version_url or settings.version_command),
+    )
+
+
+def port_of(url: str) -> int | None:
+    """Return the port that a request for a URL connects to."""
+    parts = urlsplit(url)
+    return parts.port or _PORTS.get(parts.scheme)
+
+
+async def check_url(url: str, *, timeout_s: float | None = None, route: Route = _DIRECT) -> None:
+    """Check that a URL answers with a good status; its text may be endless.
+
+    Args:
+        url: to ask.
+        timeout_s: limit for the answer.
+        route: that the request takes.
+
+    Raises:
+        UnavailableError: there was no answer in time, or an error status.
+    """
+    async with _answer_of(url, timeout_s=timeout_s, route=route) as answer:
+        if answer.status not in _HEALTHY:
+            raise _refusal(url, answer)
+
+
+async def fetch(url: str, **parameters: str) -> str:
+    """Fetch the text at a URL; `parameters` are added to it.
+
+    Raises:
+        UnavailableError: the connection failed, or there was an error status.
+        ConfigError: the text is too long.
+    """
+    async with _answer_of(url, parameters) as answer:
+        parts = answer.content.iter_any()
+        if answer.status not in _HEALTHY:
+            raise _refusal(url, answer, await bounded.beginning(parts, _ERROR_BYTES_MAX))
+        try:
+            return decode(await bounded.joined(parts, _ANSWER_BYTES_MAX), "replace")
+        except bounded.TooLargeError:
+            raise ConfigError(
+                f"{url} returned more than {_ANSWER_BYTES_MAX:,} bytes",
+                hint="give a URL or a query with a shorter answer",
+            ) from None
+
+
+def _refusal(url: str, answer: ClientResponse, body: bytes = b"") -> UnavailableError:
+    """Describe an error status. Prometheus names the mistake of a query in the field `error`."""
+    said = ""
+    with suppress(ValueError, RecursionError):
+        found = msgspec.json.decode(body)
+        said = str(found.get("error") or "") if isinstance(found, dict) else ""
+    return UnavailableError(
+        f"{url} returned status {answer.status}", hint=masked(said)[:_ERROR_CHARS_MAX]
+    )
+
+
+@asynccontextmanager
+async def _answer_of(
+    url: str,
+    parameters: Mapping[str, str] | None = None,
+    *,
+    timeout_s: float | None = None,
+    route: Route = _DIRECT,
+) -> AsyncGenerator[ClientResponse]:
+    import aiohttp
+
+    asked, headers = url, {}
+    if route.target is not None:  # as a proxy would pass it on
+        parts = urlsplit(url)
+        user, at, headers["Host"] = parts.netloc.rpartition("@")
+        host, port = ("localhost", 80) if isinstance(route.target, str) else route.target
+        place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        asked = parts._replace(scheme="http", netloc=user + at + place).geturl()
+    connector = (
+        aiohttp.UnixConnector(route.target)
+        if isinstance(route.target, str)
+        else aiohttp.TCPConnector(socket_factory=route.connect)
+    )
+    timeout = aiohttp.ClientTimeout(timeout_s)
+    try:
+        async with (
+            aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
+            session.get(asked, params=parameters, headers=headers, allow_redirects=False) as answer,
+        ):
+            yield answer
+    except aiohttp.ClientConnectorCertificateError as error:
+        why = getattr(error.certificate_error, "verify_message", error)
+        raise UnavailableError(
+            f"the certificate of {url} is not trusted: {why}",
+            hint="name the file of its authority in SSL_CERT_FILE, or ask with a command instead:"
+            " curl -fksS URL",
+        ) from error
+    except (aiohttp.ClientError, TimeoutError) as error:
+        raise UnavailableError(f"{url} does not answer", hint=str(error)) from error
+
+
+async def _version_at(url: str) -> str:
+    return _version_in(await fetch(url), url)
+
+
+async def version_by(
+    setting: str, command: str, timeout_s: float, variables: Mapping[str, str] | None = None
+) -> str:
+    """Run a command that prints a version; `setting`: its name.
+
+    Raises:
+        ConfigError: it cannot be run, failed, or printed something else.
+    """
+    text = await ask_program(
+        setting, command, timeout_s=timeout_s, variables=variables, answer="the version"
+    )
+    return _version_in(text, command_label(setting, command))
+
+
+def _version_in(text: str, where: str) -> str:
+    """Read a version from plain text or from a JSON object with the key `version`."""
+    version: object = plain(text)
+    with suppress(msgspec.DecodeError, RecursionError):
+        found = msgspec.json.decode(text)
+        version = found.get("version") if isinstance(found, dict) else version
+    if not isinstance(version, str) or not version or "\n" in version:
+        raise ConfigError(
+            f"{where} returned {text[:60]!r} instead of a version",
+            hint='return the version alone, or JSON such as {"version": "2.0"}',
+        )
+    return version
+
+
+async def _check_address(host: str, port: int) -> None:
+    try:
+        _, writer = await asyncio.open_connection(host, port)
+    except OSError as error:
+        raise UnavailableError(f"nothing listens on {host}:{port}", hint=str(error)) from error
+    writer.close()
+
+
+async def check_command(command: str, timeout_s: float) -> None:
+    """Run a `health_command`, and raise ConfigError if it fails."""
+    await ask_program("health_command", command, timeout_s=timeout_s)

@@ -1,0 +1,64 @@
+"""Asks `lowest_supported_command` about a release, which need not be installed yet."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from peerupgrade.agent.probes.health_probes import version_by
+from peerupgrade.core.admission import decide_admission
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import Scheme
+from peerupgrade.core.refusals import version_message
+from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
+
+log = logging.getLogger("peerupgrade")
+
+_TIMEOUT_S = 10.0
+
+
+async def lowest_supported_by(command: str, version: str) -> str:
+    """Return the lowest version that a release supports.
+
+    Raises:
+        ConfigError: the command failed, or printed something else than a version.
+    """
+    return await version_by(
+        "lowest_supported_command",
+        command.replace("{version}", version),
+        _TIMEOUT_S,
+        variables={"PEERUPGRADE_VERSION": version},
+    )
+
+
+def with_support_check(
+    command: str,
+    prepare: RunStep | None,
+    scheme: Callable[[], Scheme],
+    record: Callable[[], ClusterRecord | None],
+) -> RunStep:
+    """Extend the prepare step, so that no node is drained for a release that could not return.
+
+    The command may know a release only once it is downloaded, so the plan cannot always tell.
+    """
+
+    async def run(context: TurnContext) -> str | None:
+        note = None if prepare is None else await call(prepare, context)
+        try:
+            text = await lowest_supported_by(command, context.version)
+            version, lowest = scheme().parse_supported(context.version, text)
+        except ConfigError as error:  # it may know only the installed release
+            log.warning("it is unknown which versions %s supports: %s", context.version, error)
+            return note
+        rule = decide_admission(record(), version, lowest, is_member=True).rule
+        if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):
+            message, hint = version_message(
+                rule, record(), f"a node with {version}", version, lowest
+            )
+            raise ConfigError(message, hint=hint)
+        return note
+
+    return run

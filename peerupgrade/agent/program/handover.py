@@ -1,0 +1,289 @@
+"""Replaces the agent by its next release in the same process, while its program goes on.
+
+Theory of operation: `exec` keeps the process id, so the program keeps its parent, its sockets and
+its requests. The old agent disconnects without leaving the cluster, and describes the program in an
+environment variable. Until the new agent is admitted, its member cannot acknowledge anything, so
+the acting version does not change under the program.
+
+An agent that is killed cannot hand anything over. For that case, a file describes the program.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import stat
+import sys
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from math import inf
+from pathlib import Path
+from threading import Thread
+from typing import NoReturn
+
+import msgspec
+import psutil
+
+from peerupgrade.adapters.clock import BoottimeClock
+from peerupgrade.agent.commands.descendants import VARIABLE, Descendants
+from peerupgrade.agent.config.command_line import UNKNOWN_STATUS, exit_words
+from peerupgrade.agent.config.working_directory import working_directory
+from peerupgrade.agent.output.program_output import ProgramOutput
+from peerupgrade.agent.program.signals import (
+    REQUESTS,
+    STOPS,
+    catch_signal,
+    collect_signals,
+    hold_signals,
+)
+from peerupgrade.errors import ConfigError, PeerUpgradeError
+from peerupgrade.reading import bounded
+
+log = logging.getLogger("peerupgrade")
+
+CHECK = "--check"
+CHECKED = "the settings are valid"  # printed by `--check`; releases before 0.2 print nothing
+_VARIABLE = "_PEERUPGRADE_HANDOVER"
+_CHECK_S = 60.0
+_PAUSE_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class RunningProgram:
+    """A program that goes on while its agent is replaced.
+
+    Attributes:
+        pid: process id.
+        versions: installed and lowest supported version that it runs.
+        output_fd: read end of the pipe with its output.
+        until_s: end of the node's lease, by the clock of `BoottimeClock`; 0: it has none.
+        stop_signal: that stops it.
+        sockets: listening sockets that it has from its agent, by address.
+        mark: name of its `Descendants`; empty from a release that has only one.
+    """
+
+    pid: int
+    versions: tuple[str, str]
+    output_fd: int
+    until_s: float
+    stop_signal: int = signal.SIGTERM
+    sockets: Mapping[str, int] = field(default_factory=dict)
+    mark: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """What an agent passes to the next one.
+
+    Attributes:
+        listen: address of its HTTP interface.
+        program: that it runs.
+        store_fd: keeps an embedded store running until the next agent uses it; -1: there is none.
+        node: cluster, name and state directory, which only a restart can change; empty: unknown.
+        held: the addresses in the settings that the agent listens on.
+        signals_fd: pipe with the signals that came during `exec`; -1: there is none.
+    """
+
+    listen: str = ""
+    store_fd: int = -1
+    program: RunningProgram | None = None
+    node: tuple[str, ...] = ()
+    held: tuple[str, ...] = ()
+    signals_fd: int = -1
+
+
+def received_handover() -> Handover:
+    """Return what the previous agent of this process has passed on, and take over its signals."""
+    text = os.environ.pop(_VARIABLE, "")
+    handover = msgspec.json.decode(text, type=Handover) if text else Handover()
+    if handover.signals_fd >= 0:
+        collect_signals(handover.signals_fd)
+        os.close(handover.signals_fd)
+    return replace(handover, signals_fd=-1)
+
+
+async def check_next_agent(handover: Handover) -> bool:
+    """Start the installed release with `--check`, because the program would die with a bad one.
+
+    Args:
+        handover: describes this agent; no program and no descriptors.
+
+    Returns:
+        Whether it releases SIGTERM and SIGINT if they are held back. Otherwise it would never
+        receive them.
+
+    Raises:
+        ConfigError: it does not accept the settings.
+    """
+    checking = await asyncio.create_subprocess_exec(
+        *_command(),
+        CHECK,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        cwd=working_directory(),
+        env={**os.environ, _VARIABLE: msgspec.json.encode(handover).decode()},
+    )
+    try:
+        async with asyncio.timeout(_CHECK_S):
+            assert checking.stdout is not None
+            parts = _parts(checking.stdout)
+            output = await bounded.joined(parts, bounded.FILE_BYTES_MAX)
+            await checking.wait()
+    except bounded.TooLargeError as error:
+        with suppress(ProcessLookupError):
+            checking.kill()
+        raise ConfigError(f"cannot read the output of the check: {error.strerror}") from None
+    except TimeoutError:
+        checking.kill()
+        raise ConfigError(f"the check took longer than {_CHECK_S:g} s") from None
+    if checking.returncode:
+        printed = output.decode(errors="replace").strip().splitlines()
+        how = exit_words(checking.returncode, "failed")
+        raise ConfigError(f"the check {how}", hint=printed[-1] if printed else "it printed nothing")
+    return CHECKED.encode() in output
+
+
+async def _parts(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
+    while part := await reader.read(bounded.MIB):
+        yield part
+
+
+def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoReturn:
+    """Replace this process by the installed release; `variables`: added to its environment."""
+    program = handover.program
+    kept = () if program is None else (program.output_fd, *program.sockets.values())
+    for fd in (*kept, handover.store_fd, handover.signals_fd):
+        if fd >= 0:
+            os.set_inheritable(fd, True)
+    os.chdir(working_directory())  # a link may have moved
+    command = _command()
+    environment = {**os.environ, **variables, _VARIABLE: msgspec.json.encode(handover).decode()}
+    collect_signals(handover.signals_fd)  # an earlier release does not read the pipe
+    os.execve(command[0], command, environment)  # noqa: S606 - no shell is needed
+
+
+def _command() -> list[str]:
+    return [sys.executable, *sys.orig_argv[1:]]
+
+
+def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[str, str]) -> None:
+    """Start this release once more after a pause, because its program runs and must go on.
+
+    Returns:
+        Only if the program has ended: a signal asked for that, or the lease of the node is over.
+    """
+    program = handover.program
+    assert program is not None
+    signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS)
+    output = ProgramOutput.adopted(program.output_fd)
+    log.error("the agent cannot start, and tries again; its program goes on: %s", error)
+
+    async def after_pause() -> None:
+        if await _may_go_on(program):
+            signals_fd = await hold_signals(stops=True)
+            hold = replace(program, output_fd=output.hand_over())
+            exec_next_agent(replace(handover, program=hold, signals_fd=signals_fd), variables)
+
+    asyncio.run(after_pause())
+
+
+async def _may_go_on(program: RunningProgram) -> bool:
+    """Wait before the next attempt; end the program if it has to stop."""
+    loop = asyncio.get_running_loop()
+    stopped = loop.create_future()
+    for number in STOPS + REQUESTS:  # threads of the failed start do not hold requests back
+        catch_signal(number, stopped.cancel)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPS)
+    lease_s = program.until_s - BoottimeClock().now_s() if program.until_s else inf
+    await asyncio.wait((stopped,), timeout=min(_PAUSE_S, max(0.0, lease_s)))
+    if not stopped.done() and lease_s > _PAUSE_S:
+        return True
+    with suppress(psutil.Error, KeyError):
+        name = psutil.Process(program.pid).environ()[VARIABLE]
+        process = AdoptedProcess(program.pid)
+        process.send_signal(program.stop_signal)
+        await asyncio.wait((loop.create_task(process.wait()),), timeout=_PAUSE_S)
+        await Descendants(name).end(grace_s=_PAUSE_S, stop_signal=program.stop_signal)
+    return False
+
+
+class AdoptedProcess:
+    """A process that an earlier agent has started; the methods are those of asyncio."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+
+    async def wait(self) -> int:
+        """Wait for the exit status; if negative, the signal that killed it.
+
+        If the program ended during the replacement, only the earlier agent has learned the status.
+        """
+        loop = asyncio.get_running_loop()
+        ended = loop.create_future()
+
+        def watch() -> None:
+            status = UNKNOWN_STATUS
+            try:
+                status = os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
+            except ChildProcessError:  # the child of a killed agent, or it has ended
+                with suppress(psutil.NoSuchProcess):
+                    psutil.Process(self.pid).wait()
+            loop.call_soon_threadsafe(ended.set_result, status)
+
+        Thread(target=watch, name="adopted-program", daemon=True).start()
+        return int(await ended)
+
+    def send_signal(self, number: int) -> None:
+        """Send a signal."""
+        os.kill(self.pid, number)
+
+
+class LeftRunning(msgspec.Struct, frozen=True):
+    """A running program.
+
+    Attributes:
+        pid: process id.
+        created_s: start of the process, which tells it from a later one with the same id.
+        command: hash of its command, which may contain secrets.
+        versions: installed and lowest supported version that it runs.
+    """
+
+    pid: int
+    created_s: float
+    command: str
+    versions: tuple[str, str]
+
+    def open_output(self) -> int:
+        """Open the pipe that the program writes to, or nothing if that is not possible.
+
+        The pipe has lost its reader with the agent. Linux lets the user of the program open it
+        again.
+        """
+        with suppress(OSError):
+            output = os.open(f"/proc/{self.pid}/fd/1", os.O_RDONLY | os.O_NONBLOCK)
+            if stat.S_ISFIFO(os.fstat(output).st_mode):
+                os.set_blocking(output, True)
+                return output
+            os.close(output)
+        log.warning("the output of process %d cannot be read until it is restarted", self.pid)
+        return os.open(os.devnull, os.O_RDONLY)
+
+
+def write_left_running(record: Path, pid: int, command: str, versions: tuple[str, str]) -> None:
+    """Describe a program that was started; without the file, the next agent restarts it."""
+    with suppress(OSError, psutil.NoSuchProcess):
+        created_s = psutil.Process(pid).create_time()
+        record.write_bytes(msgspec.json.encode(LeftRunning(pid, created_s, command, versions)))
+
+
+def read_left_running(record: Path) -> LeftRunning | None:
+    """Return the program that a file describes, if it still runs."""
+    with suppress(OSError, msgspec.DecodeError, psutil.NoSuchProcess):
+        left = msgspec.json.decode(bounded.file_bytes(record), type=LeftRunning)
+        process = psutil.Process(left.pid)
+        if process.create_time() == left.created_s and process.status() != psutil.STATUS_ZOMBIE:
+            return left
+    return None

@@ -1,0 +1,259 @@
+"""Starts the program that an agent runs, and ends it with everything that belongs to it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from asyncio.subprocess import STDOUT, Process
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from hashlib import sha256
+from pathlib import Path
+
+import psutil
+
+from peerupgrade.adapters.listening import ListeningSockets
+from peerupgrade.agent.commands.descendants import Descendants
+from peerupgrade.agent.commands.launch import start_program
+from peerupgrade.agent.config.command_line import (
+    check_placeholders,
+    command_label,
+    exit_words,
+    split_command,
+)
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.output.program_output import ProgramOutput
+from peerupgrade.agent.probes.takeover_probes import TakeoverProbes, warn_of_late_probes
+from peerupgrade.agent.program.handover import AdoptedProcess, RunningProgram
+from peerupgrade.errors import ConfigError, UnavailableError
+
+log = logging.getLogger("peerupgrade")
+
+_VERSION = "{version}"
+SEE_LOG = "see its output in the log"
+
+
+class UnstoppableError(ConfigError):
+    """When: a program belongs to another user. State after: it runs. What to do: end it as root."""
+
+
+@dataclass(slots=True, eq=False)
+class ProgramRun:
+    """One run of the program.
+
+    Attributes:
+        where: names its command in messages.
+        process: its first process.
+        versions: installed and lowest supported version that it runs.
+        output: what it prints.
+        descendants: finds all its processes.
+        sockets: that it has from the agent; None: it opens its own.
+        exited: ends with the exit status.
+    """
+
+    where: str
+    process: Process | AdoptedProcess
+    versions: tuple[str, str]
+    output: ProgramOutput
+    descendants: Descendants
+    sockets: ListeningSockets | None = None
+    exited: asyncio.Task[int] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.exited = asyncio.get_running_loop().create_task(self.process.wait())
+
+    async def clean_up(self, stop_signal: int, stop_s: float) -> str:
+        """End what the program has left running after its exit, and say how it exited.
+
+        A process that is left would block the next start.
+        """
+        status = self.exited.result()
+        how = exit_words(status)
+        if status == 0 and await self.descendants.alive():
+            how += ", but left processes running: it must stay in the foreground"
+        await self.descendants.end(grace_s=stop_s, stop_signal=stop_signal)
+        return how
+
+    async def end(self, stop_signal: int, stop_s: float) -> str:
+        """Stop the program, then its descendants, and say how it ended.
+
+        Args:
+            stop_signal: lets it finish.
+            stop_s: time limit, after which all are killed.
+
+        Raises:
+            UnstoppableError: it runs on.
+        """
+        loop, pid = asyncio.get_running_loop(), self.process.pid
+        deadline_s = loop.time() + stop_s
+        try:
+            with suppress(ProcessLookupError):
+                self.process.send_signal(stop_signal)
+        except PermissionError:
+            raise UnstoppableError(
+                f"{self.where} cannot be stopped, because process {pid} belongs to another user",
+                hint=f"end it as root: kill {pid}; then run the agent as that user",
+            ) from None
+        done, _ = await asyncio.wait((self.exited,), timeout=stop_s)
+        rest_s = max(0.0, deadline_s - loop.time())
+        await self.descendants.end(grace_s=rest_s, stop_signal=stop_signal)
+        return exit_words(await self.exited) if done else f"killed after {stop_s:g} s"
+
+    async def why_unused(self, address: str) -> str:
+        """Say that the program does not accept connections at an address, and the likely cause."""
+        fact = f"it has not accepted a connection at {address} yet"
+        with suppress(psutil.Error):
+            first = psutil.Process(self.process.pid)
+            if children := await asyncio.to_thread(first.children):
+                return (
+                    f"{fact}; if that lasts, the cause may be that {first.name()} runs"
+                    f" {children[0].name()} as a child: start the server directly, or with exec"
+                )
+        return f"{fact}; it must use the sockets of run_listen, as file descriptors from 3 on"
+
+    async def warn_if_unused(self, settings: AgentSettings) -> None:
+        """Log it if a program that has started alone ignores a socket, at which clients hang."""
+        assert self.sockets is not None
+        await asyncio.sleep(settings.healthy_after_s)
+        for address in self.sockets.descriptors:
+            with self.sockets.connection(address):
+                if not await self.sockets.is_served(address, settings.health_timeout_s):
+                    log.warning("%s runs, but %s", self.where, await self.why_unused(address))
+
+    async def until_healthy(
+        self, settings: AgentSettings, earlier: str, report_wait: Callable[[str], None]
+    ) -> None:
+        """Wait until the program is healthy, while nobody else can reach its sockets.
+
+        Args:
+            settings: of the health of the program.
+            earlier: the version that serves meanwhile, for the message.
+            report_wait: as in `TurnContext`.
+
+        Raises:
+            ConfigError: it has ended, or is not healthy in time.
+        """
+        assert self.sockets is not None
+        probes = TakeoverProbes(settings, self.sockets, self.why_unused)
+        healthy = asyncio.create_task(probes.until_passed(report_wait))
+        try:
+            await asyncio.wait((healthy, self.exited), return_when=asyncio.FIRST_COMPLETED)
+            if not self.exited.done():
+                return healthy.result()
+        except UnavailableError as error:
+            how = str(error)
+        else:
+            how = exit_words(self.exited.result())
+        finally:
+            healthy.cancel()
+        printed = await self.output.last_lines()
+        raise ConfigError(f"{self.where} {how}, so {earlier} goes on", hint=printed or SEE_LOG)
+
+
+class ProgramStarter:
+    """Starts the program of one node.
+
+    Args:
+        settings: with `run`; `{version}` in the command is the installed version.
+        node: names the node on this machine. The next agent finds by it what this one has started.
+
+    Attributes:
+        where: names the command in messages.
+        command: its hash, because it may contain secrets.
+        settings: as given.
+        stop_signal: that stops it.
+
+    Raises:
+        ConfigError: the command cannot be used.
+    """
+
+    def __init__(self, settings: AgentSettings, node: Path) -> None:
+        self.where = command_label("run", settings.run)
+        self._argv = split_command(self.where, settings.run)
+        check_placeholders(self.where, settings.run, "version")
+        self.command = sha256(settings.run.encode()).hexdigest()
+        self.settings = settings
+        self.stop_signal = signal.Signals[settings.run_stop_signal]
+        name = f"program-{sha256(bytes(node.absolute())).hexdigest()[:16]}"
+        self._marks = Descendants(name), Descendants(f"{name}-beside")
+        self._sockets: ListeningSockets | None = None  # kept after a crash: clients wait
+        warn_of_late_probes(settings)
+
+    def adopt(self, found: RunningProgram) -> ProgramRun:
+        """Continue with a program that an earlier agent has started."""
+        self._sockets = ListeningSockets.inherited(found.sockets) if found.sockets else None
+        mark = next((one for one in self._marks if one.name == found.mark), self._marks[0])
+        process, output = AdoptedProcess(found.pid), ProgramOutput.adopted(found.output_fd)
+        return ProgramRun(self.where, process, found.versions, output, mark, self._sockets)
+
+    async def start(
+        self,
+        versions: tuple[str, str],
+        variables: Mapping[str, str],
+        beside: ProgramRun | None = None,
+    ) -> ProgramRun:
+        """Start the program.
+
+        Args:
+            versions: as for `ProgramRun`.
+            variables: added to its environment.
+            beside: an earlier run that goes on, and gets all connections until `use`.
+
+        Raises:
+            ConfigError: it cannot be run, or an address is taken.
+        """
+        unused = [one for one in self._marks if beside is None or one is not beside.descendants]
+        for mark in unused:  # what a killed agent has left running
+            await mark.end(grace_s=self.settings.run_stop_s, stop_signal=self.stop_signal)
+        sockets = self._sockets
+        if self.settings.run_listen and (beside is not None or sockets is None):
+            earlier = beside.sockets if beside is not None else None
+            sockets = ListeningSockets.open(self.settings.run_listen, earlier)
+        output = ProgramOutput()
+        try:
+            process = await start_program(
+                self.where,
+                [word.replace(_VERSION, versions[0]) for word in self._argv],
+                unused[0],
+                stdout=output.to,
+                stderr=STDOUT,
+                variables=variables,
+                keeps=(output.source,),
+                stop_signal=self.stop_signal,
+                sockets=sockets,
+            )
+        except BaseException:
+            if sockets is not None and sockets is not self._sockets:
+                sockets.close()
+            raise
+        finally:
+            output.start()
+        run = ProgramRun(self.where, process, versions, output, unused[0], sockets)
+        if beside is None and sockets is not None:
+            self.use(run)
+            watching = asyncio.create_task(run.warn_if_unused(self.settings))
+            run.exited.add_done_callback(lambda _task: watching.cancel())
+        return run
+
+    def use(self, run: ProgramRun) -> None:
+        """Give a run all new connections."""
+        assert run.sockets is not None
+        run.sockets.take_over()
+        self._sockets = run.sockets
+
+    async def end(self, run: ProgramRun) -> str:
+        """Stop a run, as `ProgramRun.end` does."""
+        return await run.end(self.stop_signal, self.settings.run_stop_s)
+
+    def close(self) -> None:
+        """Refuse connections until the next start."""
+        if self._sockets is not None:
+            self._sockets.close()
+            self._sockets = None
+
+    def kill(self) -> None:
+        """Kill everything that was started, without waiting."""
+        for mark in self._marks:
+            mark.kill()

@@ -1,0 +1,513 @@
+"""Runs the program beside a node: starts it, restarts it after a crash, and stops it.
+
+Theory of operation: one task starts the program when it may run, and stops it when it may not.
+
+    it may      while the node operates; also while the node is away, after a node upgrade has
+                restarted the program: the acting version never passes a member that is away;
+                also while a member that was restarted cannot reach the store (unconfirmed)
+    it may not  while the node is suspended, or away to get another version; a program that has
+                ended while the node was drained for that is not started again
+
+The installed version is read before each start and reported to the node. It does not change for the
+node while the program runs, so the cluster always knows the version that runs. A program that
+crashes is started again after a pause, which grows as long as it keeps crashing.
+
+A program that has its sockets from the agent (`run_listen`) goes on during its upgrade, while the
+acting version cannot change. The restart step starts the installed version beside it. Once that is
+healthy, it gets all new connections, and the earlier one finishes its requests and ends. If the
+upgrade is given up before, the earlier one serves on while the node installs it again and returns.
+
+All processes that the program has started end with it. On Linux the kernel ends the program with an
+agent that is killed, unless the program has changed its user. What a killed agent has left running
+is taken over if it is what would be started. Otherwise it is ended before the program starts again:
+an old server would hold the port and answer requests.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from peerupgrade.adapters.clock import BoottimeClock
+from peerupgrade.agent.agent_node import AgentNode
+from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.program.handover import RunningProgram, read_left_running, write_left_running
+from peerupgrade.agent.program.program_run import (
+    SEE_LOG,
+    ProgramRun,
+    ProgramStarter,
+    UnstoppableError,
+)
+from peerupgrade.agent.program.program_succession import Succession
+from peerupgrade.agent.steps import TurnSteps
+from peerupgrade.core.membership.health import STEADY_S, Supervision
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.messages.inputs import ProgramState
+from peerupgrade.core.model.events import EventName
+from peerupgrade.errors import ConfigError, PeerUpgradeError
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turn_callbacks import (
+    ReadInstalled,
+    RunStep,
+    TurnContext,
+    with_timeout,
+)
+from peerupgrade.runtime.waiters import Waiters, finishes_within
+
+log = logging.getLogger("peerupgrade")
+
+_RESTART_PAUSE_S = (0.5, 30.0)
+_SETTLE_S = 1.0  # a program that exits sooner after a restart has failed to start
+
+
+class Supervisor:
+    """Runs one program.
+
+    Args:
+        adopted: the program that an earlier agent of this process has started, if it runs.
+        settings: `run`, how long the program may take to stop and to restart, and when it counts as
+            healthy. `{version}` in the command is the installed version.
+        acting_file: file that contains the acting version, written before the node confirms it.
+        read_installed: reads the installed and the lowest supported version.
+
+    Attributes:
+        task: runs until the program was stopped; it fails only because of an internal error.
+
+    Raises:
+        ConfigError: the command cannot be used.
+    """
+
+    def __init__(
+        self,
+        settings: AgentSettings,
+        acting_file: Path,
+        read_installed: ReadInstalled,
+        adopted: RunningProgram | None = None,
+    ) -> None:
+        self._settings = settings
+        self._starter = ProgramStarter(settings, acting_file)
+        self.supervision = Supervision(settings.healthy_after_s, settings.step_timeout_s)
+        self._acting_file = acting_file
+        self._read = read_installed
+        self._waiters = Waiters()
+        self._run: ProgramRun | None = None
+        self.succession = Succession(self._starter, self._log)
+        self._is_starting = False  # a version was chosen, and its process is not there yet
+        self._record = acting_file.with_name("program")  # describes it for the next agent
+        self._adopted = adopted  # until the node operates
+        self._versions = adopted.versions if adopted else None  # of the running program
+        self._acting: str | None = None  # as last written to the file
+        self._told: str | None = None  # the acting version that the running program knows
+        self._in_turn = False  # a node upgrade has restarted the program and is not finished
+        self._stops_wanted = 0
+        self._unstoppable: ConfigError | None = None  # why the last attempt to stop it has failed
+        self._over = False
+        self._crashes = 0  # unexpected exits and failed starts
+        self._last_crash = ""
+        # Set by `start`.
+        self._node: AgentNode
+        self._url: str
+        self.task: asyncio.Task[None]
+
+    # --- life -------------------------------------------------------------------------------------
+
+    def start(self, node: AgentNode, url: str) -> None:
+        """Start supervising the program.
+
+        Args:
+            node: the started node.
+            url: URL of its HTTP interface; "" if it has none.
+        """
+        self._node, self._url = node, url
+        if node.acting is not None:
+            try:
+                self._write_acting(node.acting)  # a program may read it before it is confirmed
+                self._told = node.acting
+            except ConfigError as error:
+                log.warning("%s", error)
+        node.on_change(self._check)
+        if self._adopted is not None and self._adopted.until_s:
+            rest_s = self._adopted.until_s - BoottimeClock().now_s()
+            asyncio.get_running_loop().call_later(max(0.0, rest_s), self._end_adoption)
+        self.task = asyncio.get_running_loop().create_task(self._supervise())
+
+    async def stop(self) -> None:
+        """Stop the program for good."""
+        self._over = True
+        self._check()
+        await self.task
+        await self.succession.until_alone()
+
+    def hand_over(self, until_s: float) -> RunningProgram | None:
+        """Describe the running program for the next agent; see `RunningProgram`."""
+        run = self._run
+        if run is None:
+            return None
+        return RunningProgram(
+            run.process.pid,
+            run.versions,
+            run.output.hand_over(),
+            until_s,
+            self._starter.stop_signal,
+            run.sockets.descriptors if run.sockets is not None else {},
+            run.descendants.name,
+        )
+
+    @property
+    def is_adopted(self) -> bool:
+        """True if an earlier agent has started the program."""
+        return self._adopted is not None
+
+    async def take_over(self, *, leased: bool) -> None:
+        """Continue with the program that a killed agent has left running.
+
+        Args:
+            leased: the node has a lease. Nobody knows when it has ended, so the program stops until
+                the node operates.
+
+        Raises:
+            PeerUpgradeError: the installed version cannot be read.
+        """
+        left = read_left_running(self._record)
+        if self._adopted is not None:
+            if left is not None and left.command != self._starter.command:
+                log.warning("the changed setting run is in force after the next restart")
+            return
+        if left is None or self._settings.run_listen:  # its sockets were lost with the agent
+            return
+        if (left.command, left.versions) != (self._starter.command, await self._read()):
+            return
+        until_s = BoottimeClock().now_s() if leased else 0.0
+        self._adopted = RunningProgram(left.pid, left.versions, left.open_output(), until_s)
+        self._versions = left.versions
+        log.info("process %d of an earlier agent still runs, and is taken over", left.pid)
+
+    def _end_adoption(self) -> None:
+        self._adopted = None
+        self._check()
+
+    def set_acting(self, version: str, _previous: str | None) -> None:
+        """Write the version for the program, before the node operates at it."""
+        self._acting = version
+        self._write_acting(version)
+        self._told = version
+
+    def _write_acting(self, version: str) -> None:
+        new = self._acting_file.with_suffix(".new")
+        try:
+            new.write_text(f"{version}\n", encoding="utf-8")
+            new.replace(self._acting_file)
+        except OSError as error:
+            raise ConfigError(
+                f"{self._acting_file} cannot be written ({error.strerror})", hint=WRITABLE_HINT
+            ) from error
+
+    def kill(self) -> None:
+        """Kill the program, because the agent ends immediately."""
+        self._starter.kill()
+
+    # --- installed version ------------------------------------------------------------------------
+
+    async def read_installed(self) -> tuple[str, str]:
+        """Return the versions of the running program, or read the installed ones.
+
+        Raises:
+            PeerUpgradeError: they cannot be read.
+        """
+        return self._versions or await self._read()
+
+    async def reload(self) -> tuple[str, str]:
+        """Read the versions again, and restart the program if they have changed.
+
+        Raises:
+            PeerUpgradeError: they cannot be read; nothing has changed.
+        """
+        versions = await self._read()
+        if versions == self._versions:
+            self._node.installed_changed(*versions)  # the version list may have grown
+            return versions
+        async with self._stopped():
+            self._node.installed_changed(*versions)
+        return versions
+
+    # --- node upgrade -----------------------------------------------------------------------------
+
+    def turn_steps(self, steps: TurnSteps) -> TurnSteps:
+        """Add the restart of the program to the steps of a node upgrade.
+
+        Raises:
+            ConfigError: the settings also name another way to restart it.
+        """
+        if "restart" in steps:
+            raise ConfigError(
+                "both run and a restart step are given",
+                hint="remove the restart step: the agent restarts the program of --run itself",
+            )
+        found = dict(steps)
+        if "install" in steps:
+            found["install"] = (self._with_install(steps["install"][0]), steps["install"][1])
+        verify = self._with_verify(steps.get("verify", (_verify_nothing, None))[0])
+        found["restart"] = (self._restart, lambda _context: False)
+        found["verify"] = (self._limited("verify", verify), None)
+        return found
+
+    def _limited(self, step: str, run: RunStep) -> RunStep:
+        """Limit a step to the duration that every step may take."""
+        where = f"{step} of {self._starter.where}"
+        return with_timeout(run, where, self._settings.step_timeout_s)
+
+    def _with_install(self, install: RunStep) -> RunStep:
+        async def run(context: TurnContext) -> str | None:
+            self._in_turn = False
+            if not self._goes_on():
+                await self._until_gone()
+            return await call(install, context)
+
+        return run
+
+    def _with_verify(self, verify: RunStep) -> RunStep:
+        async def run(context: TurnContext) -> str | None:
+            await self._start_in_turn()  # one that an earlier agent restarted has ended with it
+            crashes = self._crashes
+            note = await call(verify, context)
+            self._check_crashes(crashes)
+            return note
+
+        return run
+
+    async def _restart(self, context: TurnContext) -> str | None:
+        old = self._run
+        if old is not None and self._goes_on():
+            versions, variables = await self._read(), self._variables()
+            if versions == old.versions and not context.task:
+                self._in_turn = True
+                return f"{self._starter.where} has served with {versions[0]} all the time"
+            if await self.succession.replace(
+                old, versions, variables, self._take_over, context.report_wait
+            ):
+                return f"{self._starter.where} has taken over"
+        return await call(self._limited("restart", self._stop_and_start), context)
+
+    async def _stop_and_start(self, _context: TurnContext) -> str:
+        async with self._stopped():
+            pass
+        await self._start_in_turn()
+        return f"{self._starter.where} runs"
+
+    def _take_over(self, new: ProgramRun) -> None:
+        self._run, self._versions, self._in_turn = new, new.versions, True
+        self._node.installed_changed(*new.versions)
+        write_left_running(self._record, new.process.pid, self._starter.command, new.versions)
+        self._check()
+
+    async def _start_in_turn(self) -> None:
+        """Start the program and wait briefly for an immediate crash."""
+        if self._run is not None and self._in_turn:
+            return
+        crashes, self._in_turn = self._crashes, True
+        self._check()
+        try:
+            await self._waiters.until(lambda: self._run is not None or self._crashes > crashes)
+            await finishes_within(self._waiters.until(lambda: self._crashes > crashes), _SETTLE_S)
+            self._check_crashes(crashes)
+        except (ConfigError, asyncio.CancelledError):  # cancelled: it took too long
+            self._in_turn = False
+            self._check()
+            raise
+
+    def _check_crashes(self, before: int) -> None:
+        if self._crashes > before:
+            raise ConfigError(f"{self._starter.where} {self._last_crash}", hint=SEE_LOG)
+
+    # --- the task ---------------------------------------------------------------------------------
+
+    def _check(self) -> None:
+        if self._node.operating is not None:
+            self._in_turn, self._adopted = False, None
+        if self._is_gone() and not self._keeps_sockets():
+            self._starter.close()
+        self._waiters.notify()
+
+    def _may_run(self) -> bool:
+        if self._stops_wanted or self._over:
+            return False
+        if self._node.operating is not None:
+            return self._run is not None or not self._node.is_drained
+        status = self._node.status()
+        if status.state is NodeState.STARTING:
+            return self._adopted is not None or status.unconfirmed
+        return (self._in_turn and status.state is NodeState.AWAY) or self._goes_on()
+
+    def _goes_on(self) -> bool:
+        """True if the running program also serves during the upgrade of its node."""
+        program = self._run or self._adopted
+        listens = program is not None and bool(program.sockets and self._settings.run_listen)
+        status = self._node.status()
+        is_kept = status.keeps_program or (
+            status.state is NodeState.AWAY and self._node.is_returning
+        )
+        return listens and self._told == self._node.acting and is_kept
+
+    def _keeps_sockets(self) -> bool:
+        """True if connections wait for the next start of the program, instead of being refused."""
+        if self._over or not self._settings.run_listen:
+            return False
+        return bool(self._stops_wanted) or self._may_run() or self._node.status().keeps_program
+
+    def _is_gone(self) -> bool:
+        """True if nothing runs, and nothing is about to run with the previous version."""
+        return self._run is None and not self._is_starting
+
+    async def _until_gone(self) -> None:
+        """Wait until the program, which may not run now, was stopped.
+
+        Raises:
+            ConfigError: it cannot be stopped, and runs on.
+        """
+        self._unstoppable = None
+        self._check()
+        await self._waiters.until(lambda: self._is_gone() or self._unstoppable is not None)
+        if self._unstoppable is not None:
+            raise self._unstoppable
+
+    @asynccontextmanager
+    async def _stopped(self) -> AsyncIterator[None]:
+        self._stops_wanted += 1
+        try:
+            await self._until_gone()
+            yield
+        finally:
+            self._stops_wanted -= 1
+            self._check()
+
+    async def _supervise(self) -> None:
+        shortest_s, longest_s = _RESTART_PAUSE_S
+        pause_s, loop = shortest_s, asyncio.get_running_loop()
+        while not self._over:
+            await self._waiters.until(lambda: self._may_run() or self._over)
+            began_s, crashes = loop.time(), self._crashes
+            try:
+                await self._run_once()
+            except (PeerUpgradeError, OSError) as error:
+                self._crashed(f"does not start: {error}")
+            if self._crashes == crashes:
+                pause_s = shortest_s
+                continue
+            if loop.time() - began_s >= STEADY_S:
+                pause_s = shortest_s
+            self._log(f"{self._last_crash}; the next start is in {pause_s:g} s")
+            stopped = await finishes_within(
+                self._waiters.until(lambda: not self._may_run()), pause_s
+            )
+            pause_s = shortest_s if stopped else min(longest_s, pause_s * 2)
+
+    async def _run_once(self) -> None:
+        """Run the program from its start, or from its adoption, to its end."""
+        if self._adopted is not None:
+            await self._watch(self._starter.adopt(self._adopted))
+            return
+        self._is_starting = True
+        try:
+            run = await self._start_installed()
+            if run is not None:
+                await self._watch(run)
+        finally:
+            self._is_starting = False
+            self._check()
+
+    async def _start_installed(self) -> ProgramRun | None:
+        """Start the installed version, unless the node may not operate at it."""
+        versions = await self._read()
+        self._node.installed_changed(*versions)
+        if not self._may_run():
+            return None
+        self._versions = versions
+        try:
+            run = await self._starter.start(versions, self._variables())
+        except BaseException:
+            self._versions = None
+            raise
+        write_left_running(self._record, run.process.pid, self._starter.command, versions)
+        return run
+
+    def _variables(self) -> Mapping[str, str]:
+        """Return what the program learns from its environment."""
+        acting = self._acting or self._node.acting
+        variables = {"PEERUPGRADE_ACTING_FILE": str(self._acting_file)}
+        if acting is not None:
+            variables["PEERUPGRADE_ACTING"] = acting
+            self._write_acting(acting)  # the file may be missing
+            self._told = acting
+        if self._url:
+            variables["PEERUPGRADE_URL"] = self._url
+        return variables
+
+    async def _watch(self, run: ProgramRun) -> None:
+        """Wait until the program, or the one that has taken over, exits or has to stop."""
+        self._run, self._is_starting = run, False
+        watched = None
+        try:
+            while watched is not self._run:
+                watched = run = self._run
+                self._node.program_changed(ProgramState.STARTED)
+                self._log(f"{run.versions[0]} runs as process {run.process.pid}")
+                run.exited.add_done_callback(lambda _task: self._waiters.notify())
+                await self._until_ended(run)
+        finally:
+            self._run = self._versions = self._adopted = None
+            if self._unstoppable is None:
+                self._record.unlink(missing_ok=True)
+            self._check()
+
+    async def _until_ended(self, run: ProgramRun) -> None:
+        """Wait until the program exits, is replaced or stopped; else until the agent ends."""
+        while self._run is run:
+            await self._waiters.until(
+                lambda: run.exited.done() or self._run is not run or not self._may_run()
+            )
+            if self._run is not run:
+                return None
+            if run.exited.done():
+                return await self._exited(run)
+            try:
+                return self._stopped_with(await self._starter.end(run))
+            except UnstoppableError as error:
+                self._unstoppable = error
+            self._log(str(self._unstoppable))
+            if self._over:
+                return None
+            self._waiters.notify()
+            await self._waiters.until(
+                lambda: run.exited.done() or self._over or self._may_run() or not self._unstoppable
+            )
+        return None
+
+    async def _exited(self, run: ProgramRun) -> None:
+        """Handle an exit that nobody has asked for."""
+        how = await run.clean_up(self._starter.stop_signal, self._settings.run_stop_s)
+        if self._node.is_drained:  # which may mean that it ends
+            self._stopped_with(how)
+            return
+        printed = await run.output.last_lines()
+        self._crashed(f"{how}: {printed}" if printed else how)
+
+    def _log(self, event: str) -> None:
+        self._node.log_event(EventName.PROGRAM, event)
+
+    def _stopped_with(self, how: str) -> None:
+        self._node.program_changed(ProgramState.STOPPED)
+        self._log(f"stopped: {how}")
+
+    def _crashed(self, how: str) -> None:
+        self._last_crash = how
+        self._crashes += 1
+        self._node.program_changed(ProgramState.EXITED, how)
+        self._waiters.notify()
+
+
+def _verify_nothing(_context: TurnContext) -> None:
+    """Default verify step."""

@@ -1,0 +1,51 @@
+"""Runs a command before the node operates at a version."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.config.command_line import command_label
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
+
+
+class ActingCommand:
+    """A callback for `on_acting` that runs a command, and fails if the command does."""
+
+    def __init__(self, command: str, timeout_s: float) -> None:
+        self._command = command
+        self._timeout_s = timeout_s
+        self._has_run = False
+
+    async def __call__(self, version: str, previous: str | None) -> None:
+        """Run the command.
+
+        Raises:
+            ConfigError: it has failed.
+        """
+        ran = await STEP_PROGRAMS.run(
+            "on_acting_command",
+            self._command,
+            timeout_s=self._timeout_s,
+            variables={"PEERUPGRADE_ACTING": version, "PEERUPGRADE_PREVIOUS": previous or ""},
+            leaves_program=True,
+        )
+        ran.check(command_label("on_acting_command", self._command))
+        self._has_run = True
+
+    def before(self, step: RunStep, acting: Callable[[], str | None]) -> RunStep:
+        """Extend a step of a node upgrade that waits for the program, which may wait for this.
+
+        Args:
+            step: the step.
+            acting: returns the acting version, which cannot change during the step.
+        """
+
+        async def run(context: TurnContext) -> str | None:
+            version = acting()
+            if version is not None and not self._has_run:
+                await self(version, None)
+            return await call(step, context)
+
+        return run

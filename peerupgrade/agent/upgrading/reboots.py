@@ -1,0 +1,76 @@
+"""Recognizes commands that reboot the machine, a shutdown that has begun, and a new start."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from contextlib import suppress
+from enum import Enum, auto
+from pathlib import Path
+
+from peerupgrade.agent.commands.command_runs import ask_program
+from peerupgrade.agent.commands.shell_text import calls
+from peerupgrade.errors import ConfigError
+
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+_SYSTEMD = Path("/run/systemd")
+_REBOOT = re.compile(
+    r"((\S*/)?systemctl( -\S+)* (reboot|soft-reboot|kexec|(start|isolate) reboot\.target)"
+    r"|((/usr)?/s?bin/)?(reboot|shutdown( \S+)* (-[a-zA-Z]*r[a-zA-Z]*|--reboot)|(tel)?init 6))"
+    r"( |$)"
+)
+_ASK_S = 5.0
+_STATE = "systemctl show --value --property=SystemState"
+# Before systemd stops anything, logind waits for programs that delay the shutdown.
+_PREPARING = (
+    "busctl get-property org.freedesktop.login1 /org/freedesktop/login1"
+    " org.freedesktop.login1.Manager PreparingForShutdown"
+)
+_USERSPACE = "systemctl show --value --property=ActiveEnterTimestampMonotonic sysinit.target"
+
+
+class Reboots(Enum):
+    """Whether a command that succeeds has asked for a reboot, as far as its text shows."""
+
+    NO = auto()
+    PERHAPS = auto()
+    YES = auto()
+
+
+def reboots(command: str) -> Reboots:
+    """Look for a reboot in a command, and in the shell scripts that it runs."""
+    found = [call for call in calls(shlex.split(command)) if _REBOOT.match(" ".join(call.argv))]
+    if any(call.is_last for call in found):
+        return Reboots.YES
+    return Reboots.PERHAPS if found else Reboots.NO
+
+
+async def is_going_down() -> bool:
+    """Check whether systemd has begun or scheduled a shutdown; False without systemd."""
+    return (
+        (_SYSTEMD / "shutdown/scheduled").exists()
+        or await _ask_systemd(_PREPARING) == "b true"
+        or await _ask_systemd(_STATE) == "stopping"
+    )
+
+
+async def current_start() -> str:
+    """Describe the latest start of this machine; a soft reboot changes only the second line."""
+    return f"{_boot_id()}\n{await _ask_systemd(_USERSPACE)}"
+
+
+def _boot_id() -> str:
+    return _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
+
+
+async def has_rebooted(since: str) -> bool:
+    """Check whether the machine has started again after `current_start` returned a text."""
+    lines = zip(since.split("\n"), (await current_start()).split("\n"), strict=False)
+    return any(before and now and before != now for before, now in lines)
+
+
+async def _ask_systemd(command: str) -> str:
+    if (_SYSTEMD / "system").is_dir():
+        with suppress(ConfigError):
+            return await ask_program("the query", command, timeout_s=_ASK_S)
+    return ""

@@ -1,0 +1,72 @@
+"""Runs the configured commands for the steps of a node upgrade."""
+
+from __future__ import annotations
+
+import logging
+
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
+from peerupgrade.agent.config.command_line import check_placeholders, command_label
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.steps import STEPS, TurnSteps
+from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, TurnContext
+
+log = logging.getLogger("peerupgrade")
+
+# The version shows an install; the others can be repeated.
+_WITHOUT_CHECK = ("prepare", "install", "verify")
+_DONE = {0: True, 1: False}  # exit status of is_done_command -> whether the step was done
+
+
+def step_commands(settings: AgentSettings) -> TurnSteps:
+    """Make the steps for which the settings have a command.
+
+    Raises:
+        ConfigError: a command cannot be used, which would otherwise be found during an upgrade.
+    """
+    for setting in (*(f"{step}_command" for step in STEPS), "is_done_command"):
+        command: str = getattr(settings, setting)
+        if command:
+            where = command_label(setting, command)
+            check_placeholders(where, command, "version", others=True)
+    return {
+        step: (_run_step(settings, step), None if step in _WITHOUT_CHECK else _is_done(settings))
+        for step in STEPS
+        if getattr(settings, f"{step}_command")
+    }
+
+
+def _run_step(settings: AgentSettings, step: str) -> RunStep:
+    async def run(context: TurnContext) -> str:
+        setting = f"{step}_command"
+        ran = await _run(settings, setting, context)
+        for line in ran.output.splitlines():
+            log.info("%s: %s", setting, line)
+        ran.check(setting)
+        return ran.summary
+
+    return run
+
+
+def _is_done(settings: AgentSettings) -> IsStepDone:
+    async def is_done(context: TurnContext) -> bool | None:
+        if not settings.is_done_command:
+            return None
+        return _DONE.get((await _run(settings, "is_done_command", context)).status)
+
+    return is_done
+
+
+async def _run(settings: AgentSettings, setting: str, context: TurnContext) -> Ran:
+    command: str = getattr(settings, setting)
+    return await STEP_PROGRAMS.run(
+        setting,
+        command.replace("{version}", context.version),
+        timeout_s=settings.step_timeout_s,
+        variables={
+            "PEERUPGRADE_STEP": context.step,
+            "PEERUPGRADE_VERSION": context.version,
+            "PEERUPGRADE_BEFORE": context.before,
+            "PEERUPGRADE_TASK": context.task,
+        },
+        leaves_program=setting == "restart_command",
+    )

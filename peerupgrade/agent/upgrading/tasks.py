@@ -1,0 +1,101 @@
+"""Tasks that all nodes run one after the other: a restart, or a command of the settings.
+
+Theory of operation: a task takes the place of the restart step. Its command may end together with
+the machine, as a reboot does. So the agent notes when the machine has started, and the next agent
+finds out whether it has started again. The usual commands for a reboot only request it, and
+return at once. If the node then returned to service, the next one would go down together with it.
+So it stays out of service until the machine goes down if the task is declared to reboot, if its
+text shows that, or if the system says that it is shutting down.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.steps import REPLACE, TurnSteps
+from peerupgrade.agent.upgrading.reboots import (
+    Reboots,
+    current_start,
+    has_rebooted,
+    is_going_down,
+    reboots,
+)
+from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
+from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.turn_callbacks import TurnContext
+
+RESTART = "restart"
+_PERHAPS_S = 60.0  # for a reboot that a script may have asked for
+
+
+def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> TurnSteps:
+    """Let the steps of a node upgrade also run tasks.
+
+    Args:
+        settings: with the commands of the tasks.
+        steps: of the agent.
+        directory: state of the node.
+    """
+    drain, is_drained = steps.get("drain", (None, None))
+    restart, is_restarted = steps.get(RESTART, (None, None))
+    replace, is_replaced = steps.get(REPLACE, (restart, is_restarted))
+    commands, begun = settings.task_commands, directory / "task"
+
+    async def check_and_drain(context: TurnContext) -> str | None:
+        if context.task and context.task != RESTART and context.task not in commands:
+            raise ConfigError(
+                f"this node has no task {context.task!r}",
+                hint=f"give its command: task_commands.{context.task}",
+            )
+        return None if drain is None else await call(drain, context)
+
+    async def run(context: TurnContext) -> str | None:
+        if context.task in ("", RESTART):
+            chosen = replace if context.task else restart
+            return None if chosen is None else await call(chosen, context)
+        begun.write_text(await current_start())
+        return await _run_task(settings, context)
+
+    async def is_done(context: TurnContext) -> bool | None:
+        if context.task in ("", RESTART):
+            chosen = is_replaced if context.task else is_restarted
+            return None if chosen is None else await call(chosen, context)
+        return True if begun.exists() and await has_rebooted(bounded.file_text(begun)) else None
+
+    found = {**steps, "drain": (check_and_drain, is_drained)}
+    found.pop(REPLACE, None)
+    if replace is not None or commands:
+        found[RESTART] = (run, is_done)
+    return found
+
+
+async def _run_task(settings: AgentSettings, context: TurnContext) -> str:
+    """Run the command of a task. After a reboot this never returns: the next agent continues."""
+    where, command = f"task_commands.{context.task}", settings.task_commands[context.task]
+    limit_s = settings.step_timeout_s
+    expected = Reboots.YES
+    if context.task not in settings.reboot_tasks:
+        expected = await asyncio.to_thread(reboots, command)
+    variables = {"PEERUPGRADE_TASK": context.task, "PEERUPGRADE_VERSION": context.version}
+    ran = await STEP_PROGRAMS.run(
+        where, command, timeout_s=limit_s, variables=variables, leaves_program=True
+    )
+    if not await is_going_down():  # otherwise the shutdown may have killed the command
+        ran.check(where)
+        if expected is Reboots.NO:
+            return ran.summary
+        if expected is Reboots.PERHAPS:
+            context.report_wait(f"{where} may have asked for a reboot")
+            await asyncio.sleep(min(_PERHAPS_S, limit_s))
+            if not await is_going_down():
+                return ran.summary
+    context.report_wait("the machine is about to reboot")
+    await asyncio.sleep(limit_s)
+    raise ConfigError(
+        f"the machine has not rebooted {limit_s:g} s after {where}",
+        hint="check what delays the shutdown, or raise step_timeout_s",
+    )

@@ -1,0 +1,1 @@
+"""Reads what people and other programs have written: files, variables and declared settings."""

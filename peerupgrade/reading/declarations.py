@@ -1,0 +1,239 @@
+"""Declares settings and options once, in the types of a dataclass.
+
+    lease_s: Annotated[Seconds, about("Membership", "Time that ...")] = 0.0
+
+Command-line options, environment variables, TOML keys, checks, error messages, `--help` and the
+reference are all derived from such a line.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Mapping, Sequence
+from dataclasses import MISSING, dataclass, fields
+from math import isfinite
+from typing import Annotated, Any, TypeAlias, get_args, get_type_hints
+
+import msgspec
+from msgspec import Meta, Struct
+
+from peerupgrade.errors import ConfigError
+from peerupgrade.wording.secrecy import masked
+
+Seconds: TypeAlias = Annotated[float, Meta(ge=0, title="a number of seconds")]
+Count: TypeAlias = Annotated[int, Meta(ge=1)]
+PATH = Meta(extra={"path": True})  # marks paths, and lists of them
+
+
+def about(
+    group: str,
+    description: str,
+    *,
+    default: str = "",
+    empty: str = "",
+    instead_of: str = "",
+    secret: bool = False,
+    deprecated: str = "",
+) -> Meta:
+    """Describe a field.
+
+    Args:
+        group: heading under which the field is listed.
+        description: noun phrase.
+        default: meaning of an empty default.
+        empty: meaning of an empty value. Without one, an empty value counts as not given.
+        instead_of: name of the setting that it is an alternative to.
+        secret: not available as an option, which every user of the machine could see.
+        deprecated: what to give instead.
+    """
+    if empty:
+        description += f" Empty: {empty}."
+    if deprecated:
+        description += f" Deprecated: {deprecated}."
+    extra = {
+        "group": group,
+        "default": default,
+        "empty": empty,
+        "instead_of": instead_of,
+        "secret": secret,
+        "deprecated": deprecated,
+    }
+    return Meta(description=description, extra=extra)
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """What is declared about a field.
+
+    Attributes:
+        kind: type with its bounds, for msgspec.
+        plain: type without bounds.
+        default: None if the field is required.
+        default_text: the default in words; "" if there is none.
+        empty: meaning of an empty value; "": it counts as not given.
+        hidden: the value may contain a secret and is never shown.
+        is_path: the value is a path, or has some.
+    """
+
+    name: str
+    kind: Any
+    plain: Any
+    default: Any
+    default_text: str
+    empty: str
+    description: str
+    group: str
+    instead_of: str
+    secret: bool
+    hidden: bool
+    deprecated: str
+    is_path: bool
+
+    @property
+    def is_table(self) -> bool:
+        """True for tables, which only a file can have: no option or variable."""
+        return any(
+            isinstance(kind, type) and issubclass(kind, Struct) for kind in get_args(self.plain)
+        )
+
+    def is_given(self, value: object) -> bool:
+        """Check that a source gives the field: scripts often pass on variables that are unset."""
+        return bool(self.empty) or value not in ("", (), [], {})
+
+    def deprecation(self, where: str) -> str:
+        """Return the warning for whoever gives the field; `where`: its name and source."""
+        return f"{where} is deprecated: {self.deprecated}"
+
+
+def declarations(declared: type) -> Mapping[str, Declaration]:
+    """Read the declarations of a dataclass, in order."""
+    kinds = get_type_hints(declared, include_extras=True)
+    plain = get_type_hints(declared)
+    found = {}
+    for field in fields(declared):
+        description, extra = "", dict[str, Any]()
+        for meta in kinds[field.name].__metadata__:
+            description = meta.description or description
+            extra |= meta.extra or {}
+        default: Any = None if field.default is MISSING else field.default
+        if field.default_factory is not MISSING:
+            default = field.default_factory()
+        found[field.name] = Declaration(
+            name=field.name,
+            kind=kinds[field.name],
+            plain=plain[field.name],
+            default=default,
+            default_text=extra["default"] or _default_text(default),
+            empty=extra["empty"],
+            description=description,
+            group=extra["group"],
+            instead_of=extra["instead_of"],
+            secret=extra["secret"],
+            hidden=not field.repr,
+            deprecated=extra["deprecated"],
+            is_path=extra.get("path", False),
+        )
+    return found
+
+
+def _default_text(default: object) -> str:
+    if default is None or default is False or default in ("", (), {}):
+        return ""
+    return f"{default:g}" if isinstance(default, float) else str(default)
+
+
+def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
+    """Check every field of a dataclass, and warn about deprecated ones that are given.
+
+    Raises:
+        ConfigError: names the setting, its value and the allowed ones.
+    """
+    for name, one in declared.items():
+        value = getattr(settings, name)
+        if value is one.default and value is not None:
+            continue  # most fields of most nodes
+        check(name, value, one.kind, hidden=one.hidden)
+        if one.deprecated and value != one.default:
+            warnings.warn(one.deprecation(name), DeprecationWarning, stacklevel=4)
+
+
+def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: bool = True) -> Any:
+    """Convert a value to its declared type.
+
+    Args:
+        what: name of the setting and its source, for the message.
+        value: value as given.
+        kind: declared type with its bounds.
+        hidden: do not show the value.
+        strict: refuse numbers that are given as text.
+
+    Raises:
+        ConfigError: names the setting, its value and the allowed ones.
+    """
+    try:
+        found = msgspec.convert(value, kind, strict=strict)
+        if not isinstance(found, float) or isfinite(found):
+            return found
+    except msgspec.ValidationError as error:
+        if isinstance(value, list) and any(isinstance(one, dict) for one in value):
+            raise ConfigError(f"{what}: {error}", hint="correct this table") from None
+    # Masked before it is cut, because half a URL could not be recognized.
+    given = f"of the type {type(value).__name__}" if hidden else masked(repr(value))[:100]
+    wanted = expected(kind)
+    if wanted.startswith("text") and not isinstance(value, str | None):
+        wanted += ', in quotes, such as "1.10"'
+    raise ConfigError(f"{what} is {given}", hint=f"give {wanted}")
+
+
+def expected(kind: Any) -> str:
+    """Describe the allowed values of a declared type.
+
+    The title of a type is used as its noun, and an example in place of a pattern.
+    """
+    from msgspec import inspect
+
+    found: Any = inspect.type_info(kind)
+    schema: dict[str, Any] = {}
+    if isinstance(found, inspect.Metadata):
+        schema, found = found.extra_json_schema or {}, found.type
+    if "examples" in schema:
+        return str(schema["examples"][0])
+    noun = schema.get("title")
+    match found:
+        case inspect.LiteralType(values):
+            return _either([str(value) for value in values])
+        case inspect.EnumType(cls):
+            return _either([str(member.value) for member in cls])
+        case inspect.IntType(gt, ge, _, le):
+            return f"{noun or 'a whole number'}{_range(gt, ge, le)}"
+        case inspect.FloatType(gt, ge, _, le):
+            return f"{noun or 'a number'}{_range(gt, ge, le)}"
+        case inspect.BoolType():
+            return "true or false"
+        case inspect.VarTupleType(_, _, most):
+            return f"a list of {_at_most(most)}{noun or 'texts'}"
+        case inspect.DictType(_, value, _, most):
+            return f"a table of {_at_most(most)}{noun or 'texts'}{_length(value)}"
+        case _:
+            return f"text{_length(found)}"
+
+
+def _either(words: Sequence[str]) -> str:
+    return f"{', '.join(words[:-1])} or {words[-1]}"
+
+
+def _range(above: float | None, least: float | None, most: float | None) -> str:
+    if above is not None:
+        return f" above {above:.10g}"
+    if least is None:
+        return ""
+    return f", at least {least:.10g}" if most is None else f" from {least:.10g} to {most:.10g}"
+
+
+def _at_most(count: int | None) -> str:
+    return f"at most {count} " if count else ""
+
+
+def _length(text: Any) -> str:
+    most = getattr(text, "max_length", None)
+    return f" of at most {most} characters" if most else ""

@@ -1,0 +1,268 @@
+"""Reads the texts that people write: files, variables, and versions that programs return.
+
+Editors, Windows, spreadsheets and containers save a text in ways of their own: with a byte order
+mark, as UTF-16, with other line ends, with the quotes of an env file. All such texts are read here,
+so they mean the same everywhere. `tests/test_texts.py` checks that there is no other way.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import logging
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from select import select
+
+from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
+from peerupgrade.wording.secrecy import masked
+
+_MARKS = (  # UTF-32 first, because its mark begins with that of UTF-16
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+_AS_UTF_8 = "save it as UTF-8"
+_PIPE_S = 10.0  # limit for the program that writes to a pipe
+_FROM_PIPES: dict[str, bytes] = {}  # what pipes have returned, by path
+# A whole value in quotes, perhaps behind KEY=; or what is between two blanks, up to such a value.
+_ITEM = re.compile(
+    r"""[\s,;]*(?:((?:[^\s="',;]+=)?(?:"[^"]*"|'[^']*'))(?=[\s,;]|$)"""
+    r"""|(\S+?)(?=\s|$|[,;][^\s="',;]+=["']))"""
+)
+_JSON = re.compile(r"[\[{]\s*[\"]")
+_QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"")
+_COMMENT = re.compile(r"\s#|^#(\s|$)")
+_COMMENT_OF_COMMAND = re.compile(r"\s#(\s|$)")  # others may be arguments, such as #operations
+_NEXT_PAIR = re.compile(r"([,;])(?=[^,;=]+=)")
+_NESTED_PAIR = re.compile(r"[^=]+=[^=]+=[^=]")  # dn=CN=a, but not the padding in key=YQ==
+_COMMANDS = ("_COMMAND", "_COMMANDS", "_RUN")
+_SHELL_VARIABLE = re.compile(r"\$[\w{]")
+
+
+def decode(data: bytes, errors: str = "strict") -> str:
+    """Decode a text, without its byte order mark and with plain line ends.
+
+    Args:
+        data: the text in UTF-8, or in the encoding that its mark names.
+        errors: as for `bytes.decode`.
+
+    Raises:
+        UnicodeDecodeError: it is not text.
+    """
+    encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
+    text = data.decode(encoding, errors)
+    # Files that were joined have marks in the middle, and copies of web pages protected blanks.
+    text = text.replace("\ufeff", "").replace("\xa0", " ")
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_file(path: str | Path, what: str = "") -> str:
+    """Read a file that a person has written.
+
+    Args:
+        path: of the file.
+        what: the file is, for the message.
+
+    Raises:
+        ConfigError: it cannot be read; the message names the file, the line and the cause.
+    """
+    if "\n" in str(path):
+        what = what or "the settings"
+        raise ConfigError(f"cannot read {what}: a text is given", hint="give the path of a file")
+    path = whole_path(what or "the path", str(path))
+    where = f"{what} {path}".strip()
+    try:
+        data = _from_pipe(str(path), where) if Path(path).is_fifo() else bounded.file_bytes(path)
+        text = decode(data)
+    except OSError as error:
+        hint = _remedy(path, error)
+        raise ConfigError(f"cannot read {where}: {error.strerror}", hint=hint) from error
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise ConfigError(
+            f"cannot read {where}: line {line} is not UTF-8", hint=_AS_UTF_8
+        ) from error
+    if "\0" in text:
+        line = text.count("\n", 0, text.index("\0")) + 1
+        raise ConfigError(f"cannot read {where}: line {line} is not text", hint=_AS_UTF_8)
+    return text
+
+
+def _remedy(path: str, error: OSError) -> str:
+    if isinstance(error, bounded.TooLargeError):
+        return "check that this is the right file"
+    if isinstance(error, PermissionError) and os.geteuid() == 0:
+        return f"root without capabilities needs permission like any user: chown root {path}"
+    return ""
+
+
+@cache
+def warn_once(text: str) -> None:
+    """Log a warning about a text, however often that text is read."""
+    logging.getLogger("peerupgrade").warning(text)
+
+
+def _from_pipe(path: str, where: str) -> bytes:
+    """Read a pipe, such as the `<(command)` of a shell, once: later there is nothing in it.
+
+    Opening it must not block, because an agent reads its settings while it runs.
+    """
+    if path not in _FROM_PIPES:
+        with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+            has_writer = bool(select([pipe], [], [], _PIPE_S)[0])
+            os.set_blocking(pipe.fileno(), True)
+            found = bounded.whole(pipe) if has_writer else b""
+        if not found:
+            raise ConfigError(
+                f"cannot read {where}: it is a pipe with nothing in it",
+                hint="start the program that writes to it; or give a file, which can be read again",
+            )
+        _FROM_PIPES[path] = found
+    return _FROM_PIPES[path]
+
+
+def entries(text: str) -> Iterator[tuple[int, str]]:
+    """Yield the lines with their numbers, without comments and blank lines."""
+    for number, line in enumerate(text.split("\n"), 1):
+        if found := re.sub(r"(^|\s)#.*", "", line).strip():
+            yield number, found
+
+
+def read_value(path: str | Path, what: str) -> str:
+    """Read a file that contains one value, such as a token.
+
+    Raises:
+        ConfigError: it cannot be read, is empty, or has several lines.
+    """
+    value = plain(read_file(path, what))
+    if not value:
+        raise ConfigError(f"{what} {path} is empty")
+    if "\n" in value:
+        raise ConfigError(f"{what} {path} has several lines", hint="write only the value into it")
+    return value
+
+
+def variable(name: str) -> str:
+    """Return a variable of the environment; "" if there is none.
+
+    What looks like a comment is part of the value, with a warning: a token may contain " #", but
+    the env files of containers and units also pass real comments on.
+    """
+    text = os.environ.get(name, "")
+    comment = _COMMENT_OF_COMMAND if name.endswith(_COMMANDS) else _COMMENT
+    if comment.search(_QUOTED.sub("", text)):
+        warn_once(
+            f"{name} has a '#', which is read as part of its value. If it begins a comment, put"
+            " that on a line of its own; if not, quotes around the value end this warning"
+        )
+    return plain(text)
+
+
+def whole_path(where: str, path: str) -> str:
+    """Return a path with the home directory in place of `~`, as a shell does on a command line.
+
+    Args:
+        where: names the path in the message.
+        path: as written. An existing file or directory of that very name is meant.
+
+    Raises:
+        ConfigError: it has a variable, or this user has no home directory.
+    """
+    if os.path.lexists(path):
+        return path
+    if _SHELL_VARIABLE.search(path):
+        raise ConfigError(
+            f"{where} is {path!r}, but variables are not replaced in paths",
+            hint="give the whole path; ~/ is the home directory",
+        )
+    if not path.startswith("~/"):
+        return path
+    with suppress(RuntimeError):
+        return str(Path(path).expanduser())
+    raise ConfigError(
+        f"{where} is {path!r}, but this user has no home directory", hint="give the whole path"
+    )
+
+
+def plain(value: str) -> str:
+    """Return a value without the blanks and the quotes that its source has left around it."""
+    value = value.replace("\ufeff", "").strip()
+    quote, inner = value[:1], value[1:-1]
+    if len(value) < 2 or quote not in "\"'" or value[-1] != quote or quote in inner:
+        return value
+    # A command needs them if its program has a blank in its path.
+    is_program = " " in inner and os.access(inner, os.X_OK) and not Path(inner).is_dir()
+    return value if is_program else inner.strip()
+
+
+def items(text: str) -> list[str]:
+    """Split a list at blanks, and at the commas that many programs want there; or read its JSON.
+
+    A comma also separates the hosts of a URL, and may be part of the value behind KEY=. What is in
+    quotes stays together, with its quotes.
+    """
+    if _JSON.match(text):
+        with suppress(ValueError, RecursionError):
+            found = json.loads(text)
+            return [f"{key}={found[key]}" if isinstance(found, dict) else str(key) for key in found]
+    found = _ITEM.finditer(text)
+    return [item for one in found for item in ([one[1]] if one[1] else split_at_commas(one[2]))]
+
+
+def split_at_commas(word: str) -> list[str]:
+    """Split one word of a list."""
+    if "://" in word:
+        found = re.split(r",(?=[\w+]+://)", word)
+    elif "=" in word:
+        found = _split_pairs(word)
+    else:
+        found = word.split(",")
+    return [item for item in found if item]
+
+
+def _split_pairs(word: str) -> list[str]:
+    """Split `a=1,b=2`. A value that is a pair itself, as in `dn=CN=a,OU=b`, keeps those after it.
+
+    The label `upgrade` is never part of such a value, because it decides the order of a rollout.
+    """
+    first, *rest = _NEXT_PAIR.split(word)
+    found = [first]
+    for separator, pair in zip(rest[::2], rest[1::2], strict=True):
+        if _NESTED_PAIR.match(found[-1]) and not pair.startswith("upgrade="):
+            found[-1] += separator + pair
+        else:
+            found.append(pair)
+    return found
+
+
+def option_items(word: str) -> list[str]:
+    """Split the value of an option that is a list; in `KEY="a,b=c"`, the quotes prevent that."""
+    key, _, value = word.partition("=")
+    if _QUOTED.fullmatch(value) and _NEXT_PAIR.search(value):
+        return [f"{key}={value[1:-1]}"]
+    return split_at_commas(word)
+
+
+def readings(where: str, words: Iterable[str]) -> Iterator[str]:
+    """Say how words were read that could be one KEY=VALUE or several; values may be secret."""
+    for word in words:
+        if _NEXT_PAIR.search(_QUOTED.sub("", word).partition("=")[2]):
+            keys = [item.partition("=")[0] for item in option_items(word)]
+            count = "one item" if len(keys) == 1 else f"{len(keys)} items"
+            yield masked(
+                f"{where} has a text with two readings, which is taken as {count}"
+                f" ({', '.join(keys)}). To be explicit, give the items separately, and write"
+                ' KEY="a,b=c" for a value with a comma'
+            )
+
+
+def unquoted_words(text: str) -> list[str]:
+    """Return the words of a variable, without the parts that are in quotes."""
+    return _QUOTED.sub("", text).split()

@@ -1,0 +1,128 @@
+"""Effects of each request on the store: its rules, in memory.
+
+Theory of operation: `execute` is one transaction, a function of the state, the request, the store's
+clock and the identity of the server process. The scripts in `adapters/redis/lua` do the same inside
+Redis, and one contract suite compares replies and states of both.
+
+Nothing is decided here. The store only checks again what a decision was made from, and refuses.
+`peerupgrade guide guarantees` explains the rules (R1, R2, ...).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, get_args
+
+from peerupgrade.core.messages.broadcasts import Broadcast
+from peerupgrade.core.messages.replies import Reply, SnapshotRead
+from peerupgrade.core.messages.requests import (
+    Admit,
+    Attach,
+    Audit,
+    Claim,
+    Commit,
+    Convert,
+    Exclude,
+    Fence,
+    Fetch,
+    FindSeeds,
+    Import,
+    Init,
+    Leave,
+    ReadMember,
+    ReadRecord,
+    ReadSnapshot,
+    ReleaseHold,
+    Remove,
+    Report,
+    Resolve,
+    ReturnSlot,
+    SaveStep,
+    Scan,
+    ServerRequest,
+    SetBake,
+    SetDowngrade,
+    SetFreezes,
+    SetHold,
+    SetRepartition,
+    SetRollout,
+    TakeSlot,
+    Write,
+)
+from peerupgrade.reference_model.store.admission import admit, exclude, init, leave, report, seeds
+from peerupgrade.reference_model.store.converting import audit, convert, resolve
+from peerupgrade.reference_model.store.decisions import claim, commit, hold, write_command
+from peerupgrade.reference_model.store.fence import fence, read_member
+from peerupgrade.reference_model.store.hook_progress import save_step
+from peerupgrade.reference_model.store.lock import execute_lock
+from peerupgrade.reference_model.store.moving import import_records, remove
+from peerupgrade.reference_model.store.records import fetch, purge, scan, write
+from peerupgrade.reference_model.store.regression import attach
+from peerupgrade.reference_model.store.slots import return_slot, take_slot
+from peerupgrade.reference_model.store.state import LockState, StoreState, Transaction, snapshot
+
+_PURGED_BY_READ = 1000  # expired records of each collection
+
+__all__ = ["LockState", "StoreState", "execute", "execute_lock", "snapshot"]
+
+
+def execute(
+    state: StoreState, request: ServerRequest, now_ms: int, identity: str
+) -> tuple[Reply, list[Broadcast]]:
+    """Carry out a request.
+
+    Args:
+        state: changed in place.
+        request: what to do.
+        now_ms: the store's clock.
+        identity: of the server process and its replication history.
+
+    Returns:
+        The reply and the broadcasts, in order.
+    """
+    tx = Transaction(state, now_ms, identity)
+    reply = _RULES[type(request)](tx, request)
+    return reply, tx.broadcasts
+
+
+def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
+    """Return everything, after removing expired records, because they are counted until then."""
+    for collection in tx.state.collections.values():
+        purge(tx, collection, _PURGED_BY_READ)
+    return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))
+
+
+_RULES: Mapping[type[ServerRequest], Callable[[Transaction, Any], Reply]] = {
+    ReadRecord: lambda tx, _: tx.view,
+    ReadSnapshot: _read_all,
+    ReadMember: read_member,
+    FindSeeds: seeds,
+    Fence: fence,
+    Init: init,
+    Admit: admit,
+    Attach: attach,
+    Report: report,
+    Leave: leave,
+    Exclude: exclude,
+    SetHold: hold,
+    ReleaseHold: hold,
+    SetRollout: write_command,
+    SetDowngrade: write_command,
+    SetFreezes: write_command,
+    SetBake: write_command,
+    SetRepartition: write_command,
+    TakeSlot: take_slot,
+    ReturnSlot: return_slot,
+    Claim: claim,
+    Commit: commit,
+    SaveStep: save_step,
+    Write: write,
+    Fetch: fetch,
+    Scan: scan,
+    Import: import_records,
+    Remove: remove,
+    Convert: convert,
+    Audit: audit,
+    Resolve: resolve,
+}
+assert _RULES.keys() == set(get_args(ServerRequest)), "each request has a rule"

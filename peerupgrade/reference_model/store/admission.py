@@ -1,0 +1,289 @@
+"""Requests about membership: admission, reports, leaving and exclusion."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.core.admission import decide_admission, violated_level_rule
+from peerupgrade.core.messages.broadcasts import MemberExcluded
+from peerupgrade.core.messages.replies import (
+    Admitted,
+    Conflict,
+    Done,
+    NotMember,
+    Refused,
+    Reply,
+    SeedsFound,
+    Unverified,
+)
+from peerupgrade.core.messages.requests import Admit, Exclude, FindSeeds, Init, Leave, Report
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.levels import level_with
+from peerupgrade.core.model.member import Member, MembershipState, Tombstone
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import are_compatible
+from peerupgrade.core.model.versions import same_text
+from peerupgrade.reference_model.store.state import Transaction
+
+TOMBSTONE_MS = 30 * 24 * 3600 * 1000  # longer than any lease or outage
+# A node whose lease has ended gives up its incarnation by itself, and containers die often.
+_BY_LEASE_MS = 3600 * 1000
+_SEEDS = 6  # some may be unreachable
+
+
+def seeds(tx: Transaction, request: FindSeeds) -> Reply:
+    """Return the gossip addresses of a few members, except those that a copied store has."""
+    since_ms = tx.state.unverified_since_ms
+    members = [one for one in tx.state.members.values() if one.gossips_here(since_ms)]
+    at = request.draw % len(members) if members else 0
+    drawn = (members[at:] + members[:at])[:_SEEDS]
+    return SeedsFound(tuple(member.gossip for member in drawn if member.id != request.id))
+
+
+def init(tx: Transaction, request: Init) -> Reply:
+    """Create the cluster record, unless there is one."""
+    state, record = tx.state, tx.state.record
+    # A cluster that has not formed yet has nothing to lose, so it starts over on a new server.
+    unformed = record is not None and record.acting is None and record.identity != tx.identity
+    if record is None or unformed:
+        created = ClusterRecord(
+            generation=request.generation,
+            revision=1,
+            bootstrap_expect=request.bootstrap_expect,
+            created_at_ms=tx.now_ms,
+            hold=record.hold if record is not None else None,
+            identity=tx.identity,
+            scheme=request.scheme,
+            level=level_with(request.partitions),
+            partitions=request.partitions,
+        )
+        # The store may have been wiped: nodes with persisted state attach in the quarantine.
+        tx.remove_all_members()
+        state.members_revision += 1
+        if record is not None:
+            state.incarnations = tx.skip_forgotten_numbers(state.incarnations, record)
+        state.master_token = ""
+        state.unverified_identity = tx.identity
+        state.quarantine_until_ms = tx.now_ms + request.quarantine_ms
+        tx.write(created, HistoryKind.CREATED, "")
+    return tx.view
+
+
+def admit(tx: Transaction, request: Admit) -> Reply:
+    """Check the versions, register the node and return the record, in one transaction (R4)."""
+    state, record = tx.state, tx.state.record
+    if record is None or record.identity != tx.identity:  # mutant: R16c
+        return Unverified(tx.view)
+    if request.generation not in ("", record.generation):
+        return Refused(Rule.OTHER_GENERATION, tx.view)
+    if not are_compatible(request.scheme, record.scheme):  # mutant: R35
+        return Refused(Rule.OTHER_SCHEME, tx.view)
+    level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
+    if level_rule:
+        return Refused(level_rule, tx.view)
+    holder = state.members.get(request.id)
+    known = holder if holder and holder.token in (request.token, *request.earlier_tokens) else None
+    # mutant: name
+    if holder is not None and known is None and not tx.has_freed_name(holder):
+        return Refused(Rule.NAME_TAKEN, tx.view, other=holder)
+    if known is not None and known.token == request.token and request.number <= known.number:
+        return Conflict(tx.view)
+    tombstone = state.excluded.get(request.id)
+    if tombstone is not None and tombstone.token == request.token:
+        return Refused(Rule.EXCLUDED, tx.view, tombstone=tombstone)
+    entry = decide_admission(record, request.installed, request.lowest, is_member=known is not None)
+    never_operated = known is not None and known.membership is MembershipState.STANDBY
+    if entry.rule == Rule.INSTALLED_BELOW_ACTING and never_operated and not request.generation:
+        tx.remove_member(request.id)  # it was on standby until the acting version was known
+        return Refused(entry.rule, tx.view)
+    if entry.membership is None:
+        return Refused(entry.rule, tx.view)
+    tx.keep_scheme(request.scheme)
+    member = _admitted_member(tx, request, known, entry.membership)
+    state.excluded.pop(request.id, None)  # a later incarnation has taken the name
+    tx.replace_member(holder, member)
+    acknowledged = member.acknowledged_revision
+    return Admitted(member.incarnation, member.membership, entry.rule, acknowledged, tx.view)
+
+
+def _admitted_member(
+    tx: Transaction, request: Admit, known: Member | None, member_state: MembershipState
+) -> Member:
+    state = tx.state
+    assert state.record is not None
+    again = known is not None and known.token == request.token
+    if again:
+        assert known is not None
+        incarnation = known.incarnation
+    else:
+        state.incarnations = max(state.incarnations, request.incarnation) + 1
+        incarnation = state.incarnations
+    keeps_state = (
+        again and known is not None and known.membership is member_state is MembershipState.SERVING
+    )
+    acknowledged_revision = state.record.revision
+    if again and known is not None and known.operating is not None:  # mutant: R37 again
+        acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
+    return Member(
+        id=request.id,
+        incarnation=incarnation,
+        token=request.token,
+        installed=request.installed,
+        lowest=request.lowest,
+        membership=member_state,
+        acknowledged_revision=acknowledged_revision,
+        operating=known.operating if keeps_state and known else None,
+        operating_revision=known.operating_revision if keeps_state and known else 0,
+        failure=known.failure if keeps_state and known else "",
+        turn_progress=known.turn_progress if known else None,
+        health=(known.health if keeps_state and known else request.health),
+        preparation=known.preparation if keeps_state and known else None,
+        number=request.number,
+        lease_ms=request.lease_ms,
+        lease_until_ms=tx.now_ms + request.lease_ms if request.lease_ms else 0,
+        address=request.address,
+        gossip=request.gossip,
+        zone=request.zone,
+        labels=request.labels,
+        collections=request.collections,
+        steps=request.steps,
+        lowest_level=request.lowest_level,
+        highest_level=request.highest_level,
+        release=request.release,
+        prepares=request.prepares,
+        bake_ms=request.bake_ms,
+        joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
+        changed_at_ms=tx.now_ms,
+        health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,
+    )
+
+
+def report(tx: Transaction, request: Report) -> Reply:
+    """Record what a member reports."""
+    record = tx.state.record
+    if record is None or record.identity != tx.identity:
+        return Unverified(tx.view)
+    if request.generation != record.generation:
+        return Refused(Rule.OTHER_GENERATION, tx.view)
+    known = tx.state.members.get(request.id)
+    if known is None or known.incarnation != request.incarnation:  # mutant: R9
+        return NotMember(tx.view, tx.state.excluded.get(request.id))
+    if request.number <= known.number:  # it arrives late; mutant: late
+        return Conflict(tx.view)
+    member = replace(  # mutant: R31r, R31s
+        known,
+        number=request.number,
+        installed=request.installed,
+        lowest=request.lowest,
+        membership=_reported_membership(known, request),
+        acknowledged_revision=request.acknowledged_revision,
+        operating=request.operating,
+        operating_revision=request.operating_revision,
+        delays_ms=request.delays_ms,
+        failure=request.failure,
+        turn_progress=request.turn_progress,
+        health=request.health,
+        preparation=request.preparation,
+        health_since_ms=tx.health_since_ms(known, request.health),
+        lease_until_ms=tx.now_ms + known.lease_ms if known.lease_ms else 0,
+    )
+    if _is_unchanged(member, known):
+        tx.state.members[request.id] = member  # no decision depends on the lease
+    else:
+        tx.put_member(replace(member, changed_at_ms=tx.now_ms))
+    return Done(tx.view)
+
+
+def _reported_membership(known: Member, request: Report) -> MembershipState:
+    """Return standby for changed versions, until the member is admitted with them (R31)."""
+    same = (request.installed, request.lowest) == (known.installed, known.lowest)
+    stands_by = request.membership is MembershipState.SERVING and not same
+    return MembershipState.STANDBY if stands_by else request.membership
+
+
+def _is_unchanged(member: Member, known: Member) -> bool:
+    """True if nothing but the lease and the number of the request differ."""
+    if not same_text(member.installed, known.installed):
+        return False
+    return member == replace(known, lease_until_ms=member.lease_until_ms, number=member.number)
+
+
+def leave(tx: Transaction, request: Leave) -> Reply:
+    """Remove a member at its own request."""
+    record = tx.state.record
+    if record is None or request.generation != record.generation:
+        return Unverified(tx.view)
+    known = tx.state.members.get(request.id)
+    if known is None or known.incarnation != request.incarnation:
+        return NotMember(tx.view)
+    if request.linger_ms:
+        lingering = replace(
+            known,
+            membership=MembershipState.STANDBY,
+            operating=None,
+            lease_ms=request.linger_ms,
+            lease_until_ms=tx.now_ms + request.linger_ms,
+            changed_at_ms=tx.now_ms,
+        )
+        tx.put_member(lingering)
+    else:
+        tx.remove_member(request.id)
+    tx.add_history(HistoryKind.LEFT, request.id, f"installed {known.installed}", record)
+    return Done(tx.view)
+
+
+def exclude(tx: Transaction, request: Exclude) -> Reply:
+    """Remove an unreachable member."""
+    state, record = tx.state, tx.state.record
+    if record is None:
+        return Unverified(tx.view)
+    if record.identity != tx.identity and tx.is_quarantined:  # R16
+        return Unverified(tx.view)
+    untrusted = tx.untrusted_reply(request) if request.token else None
+    if untrusted is not None:
+        return untrusted
+    known = state.members.get(request.id)
+    if known is None:
+        return NotMember(tx.view, state.excluded.get(request.id))
+    if known.incarnation != request.incarnation:  # R2: it came back meanwhile; mutant: R2b
+        return Conflict(tx.view)
+    rule = "" if request.confirm_stopped else _exclusion_rule(tx, known, request)
+    if rule:
+        return Refused(rule, tx.view, other=known)
+    tx.remove_member(request.id)
+    for old in [
+        tombstone
+        for tombstone in state.excluded.values()
+        if tx.now_ms - tombstone.at_ms > (_BY_LEASE_MS if tombstone.by_lease else TOMBSTONE_MS)
+    ]:
+        del state.excluded[old.id]
+    state.excluded[request.id] = Tombstone(
+        request.id,
+        known.incarnation,
+        known.token,
+        request.by,
+        request.reason,
+        tx.now_ms,
+        by_lease=bool(request.token),
+    )
+    tx.broadcasts.append(MemberExcluded(request.id, known.incarnation))
+    why = f"{request.id}: {request.reason}"
+    if record.data_layout.is_own_store:
+        tx.add_history(HistoryKind.EXCLUDED, request.by, why, record)
+    else:  # R38: a newer record makes the master renew all fences
+        last = (record.era, state.members_revision)
+        changed = replace(record, revision=record.revision + 1, exclusion=last)
+        tx.write(changed, HistoryKind.EXCLUDED, request.by, why)
+    return Done(tx.view)
+
+
+def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
+    """Return the rule that forbids an exclusion without confirmation; "" if none does."""
+    if known.lease_ms == 0:
+        return Rule.MAY_BE_ALIVE
+    if request.token and known.lease_until_ms != request.lease_until_ms:  # mutant: R2e
+        return Rule.LEASE_RUNS
+    if tx.now_ms < known.lease_until_ms:  # mutant: R7
+        return Rule.LEASE_RUNS
+    return ""

@@ -1,0 +1,213 @@
+"""Requests to convert shared data from older formats.
+
+Theory of operation: a converter takes a share of a collection (some records in older formats),
+converts them outside the store, and returns them with its next request. A record is written only if
+it still has the format and stamp with which it was read (R28). So each record is converted exactly
+once, and concurrent writes of the application are kept.
+
+The checkpoint advances in the same transaction that writes the share it covers, so it is never
+ahead of the work. It only tells where to continue. Whether everything is converted is known from
+the counters, which every write maintains, and from a scan by the master (`audit`). If the scan and
+the counters disagree, the scan is right: within one server process, no older record can appear
+behind it (R8). So a complete pass without any older record corrects the counters, and so does an
+audit that finds one. For the same reason, several masters can share one audit, each continuing
+where the last one stopped, provided that it began after all members had settled.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.core.messages.replies import (
+    Audited,
+    Conflict,
+    Fenced,
+    NoShare,
+    NothingToConvert,
+    Reply,
+    Resolved,
+    Share,
+    Unverified,
+)
+from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Resolve, StoredRecord
+from peerupgrade.core.model.collections import Parked
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.reference_model.store.records import is_expired, purge, read_page, stale_reply
+from peerupgrade.reference_model.store.state import Checkpoint, CollectionState, Pass, Transaction
+
+PARKED_MAX = 1000  # more failures mean that the codec is broken, not the records
+
+
+def convert(tx: Transaction, request: Convert) -> Reply:
+    """Write converted records, advance the checkpoint and return the next share."""
+    refused = stale_reply(tx, request.origin)
+    if refused is not None:
+        return refused
+    record = tx.state.record
+    assert record is not None
+    if not record.is_converting or record.identity != tx.identity:  # R13, R16; mutant: R28b
+        return NothingToConvert()
+    collection = tx.state.collections.get(request.collection)
+    if collection is None:
+        return NoShare("done")
+    purge(tx, collection)
+    checkpoint = _checkpoint(tx, collection.checkpoint, record.raised_revision)
+    converted = sum(
+        _write_converted(tx, collection, request.target, result) for result in request.results
+    )
+    checkpoint = collection.checkpoint = replace(
+        checkpoint, converted=checkpoint.converted + converted
+    )
+    mine = (checkpoint.converter, checkpoint.incarnation) == (
+        request.origin.id,
+        request.origin.incarnation,
+    )
+    if not mine and tx.now_ms < checkpoint.until_ms:
+        return NoShare("taken", checkpoint.until_ms - tx.now_ms)
+    if not all(_is_processed(collection, result) for result in request.results):
+        return NoShare("full")
+    if request.share_start == checkpoint.cursor:
+        checkpoint = collection.checkpoint = _advanced(collection, checkpoint, request)
+    older = sum(_older_counts(collection, request.target).values())
+    if older <= len(collection.parked):
+        return NoShare("done")
+    return _next_share(tx, collection, checkpoint, request)
+
+
+def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int) -> Checkpoint:
+    """Return the checkpoint to continue from. A cursor is valid for one server process only."""
+    if known is None or known.raised_revision != raised_revision:
+        return Checkpoint(raised_revision, tx.identity, started_at_ms=tx.now_ms)
+    if known.identity != tx.identity:
+        return replace(known, identity=tx.identity, cursor="0", older=False)
+    return known
+
+
+def _unchanged_record(collection: CollectionState, result: Conversion) -> StoredRecord | None:
+    """Return the record if it has not changed since it was read."""
+    record = collection.records.get(result.key)
+    # mutant: R28
+    same = record is not None and (record.format, record.stamp) == (result.format, result.stamp)
+    return record if same else None
+
+
+def _write_converted(
+    tx: Transaction, collection: CollectionState, target: str, result: Conversion
+) -> bool:
+    """Write a converted record or its failure; return False if it was not converted (R28)."""
+    record = _unchanged_record(collection, result)
+    if record is None:
+        return False
+    if result.error:
+        if len(collection.parked) < PARKED_MAX:
+            collection.parked[result.key] = Parked(result.format, result.error, tx.now_ms)
+        return False
+    collection.store(result.key, replace(record, format=target, payload=result.payload))
+    return True
+
+
+def _is_processed(collection: CollectionState, result: Conversion) -> bool:
+    """True unless the record has failed and there was no room to record that."""
+    return (
+        not result.error
+        or result.key in collection.parked
+        or _unchanged_record(collection, result) is None
+    )
+
+
+def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Convert) -> Checkpoint:
+    """Return the checkpoint after the share that was just written."""
+    if request.share_end != "0":
+        return replace(checkpoint, cursor=request.share_end)
+    if not checkpoint.older:  # a complete pass has found no older record
+        for format_ in _older_counts(collection, request.target):
+            real = sum(parked.format == format_ for parked in collection.parked.values())
+            collection.count(format_, real - collection.counts[format_])
+    return replace(checkpoint, cursor="0", older=False)
+
+
+def _older_counts(collection: CollectionState, target: str) -> dict[str, int]:
+    return {format_: n for format_, n in collection.counts.items() if format_ != target}
+
+
+def _next_share(
+    tx: Transaction, collection: CollectionState, checkpoint: Checkpoint, request: Convert
+) -> Share:
+    """Return the next share and reserve it for this node."""
+    next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
+    share = tuple(
+        (key, record)
+        for key, record in page
+        if record.format != request.target
+        and key not in collection.parked
+        and not is_expired(tx, record)
+    )
+    collection.checkpoint = replace(  # mutant: R28c
+        checkpoint,
+        older=checkpoint.older or bool(share),
+        converter=request.origin.id,
+        incarnation=request.origin.incarnation,
+        until_ms=tx.now_ms + request.lease_ms,
+    )
+    return Share(checkpoint.cursor, next_cursor, share)
+
+
+def audit(tx: Transaction, request: Audit) -> Reply:
+    """Scan for records in other formats, on behalf of the master."""
+    state, record = tx.state, tx.state.record
+    if record is None or tx.is_fenced(request.epoch, request.token):  # R1
+        return Fenced(tx.view)
+    if record.identity != tx.identity:  # R16
+        return Unverified(tx.view)
+    collection = state.collections.get(request.collection, CollectionState())
+    purge(tx, collection)
+    checkpoint, now = collection.audit, Pass(record.raised_revision, tx.identity)
+    if checkpoint is None or (checkpoint.raised_revision, checkpoint.identity) != (
+        now.raised_revision,
+        now.identity,
+    ):
+        checkpoint = now
+    if checkpoint.ended:
+        return Audited(True, 0)
+    next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
+    older = [
+        record.format
+        for _, record in page
+        if record.format != request.target and not is_expired(tx, record)
+    ]
+    for format_ in set(older) - set(collection.counts):
+        collection.count(format_, older.count(format_))
+    if not record.is_settled:  # R13: older records could still appear behind the scan; mutant: R13a
+        return Audited(False, len(older))
+    collection.audit = (
+        now if older else replace(checkpoint, cursor=next_cursor, ended=next_cursor == "0")
+    )
+    return Audited(collection.audit.ended, len(older))
+
+
+def resolve(tx: Transaction, request: Resolve) -> Reply:
+    """Apply an operator's decision about records that could not be converted."""
+    record = tx.state.record
+    if record is None or record.identity != tx.identity:  # R16
+        return Unverified(tx.view)
+    if record.repartition is not None:  # mutant: R39 resolved
+        return Conflict(tx.view)
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    keys = [key for key in collection.parked if request.key in ("", key)]
+    for key in keys:
+        if request.action == "retry":
+            del collection.parked[key]
+            continue
+        stored = collection.drop(key)
+        if request.action == "skip" and stored is not None:
+            collection.skipped[key] = stored
+    count = len(keys) + request.done
+    if count:
+        what = request.key or f"{count} records"
+        tx.add_history(
+            f"{HistoryKind.PARKED} {request.action}",
+            request.by,
+            f"{request.collection}/{what}",
+            record,
+        )
+    return Resolved(count)

@@ -1,0 +1,51 @@
+"""Requests to save the progress of the application's hooks.
+
+Theory of operation: a hook is application code, so its effects elsewhere cannot be fenced. But only
+the newest mastership can save a checkpoint or report success (R1), only while the hook is due
+(R13), and never again after it has succeeded. So a superseded master is stopped at its next save,
+and the new master continues from the last checkpoint.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Reply, Unverified
+from peerupgrade.core.messages.requests import SaveStep
+from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.reference_model.store.state import Transaction
+
+
+def save_step(tx: Transaction, request: SaveStep) -> Reply:
+    """Save the progress that a master reports."""
+    state, record = tx.state, tx.state.record
+    if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
+        return Fenced(tx.view)
+    if record.identity != tx.identity:  # R16
+        return Unverified(tx.view)
+    saved = StepState(
+        request.phase,
+        request.version,
+        request.name,
+        request.checkpoint,
+        request.done,
+        request.total,
+        started_at_ms=tx.now_ms,
+        saved_at_ms=tx.now_ms,
+        finished=request.finished,
+        failure=request.failure,
+        number=request.number,
+    )
+    known = state.steps.get(saved.key)
+    due = record.job is not None and record.job.covers(request.phase, request.version)
+    if not due or record.is_job_paused:  # mutant: R13s
+        return Refused(Rule.STEP_NOT_DUE, tx.view)
+    if known is not None:
+        if known.finished:  # mutant: step once
+            return Refused(Rule.STEP_FINISHED, tx.view)
+        if request.number <= known.number:  # it arrives late; mutant: step late
+            return Conflict(tx.view)
+        saved = replace(saved, started_at_ms=known.started_at_ms)
+    state.steps[saved.key] = saved
+    return Done(tx.view)

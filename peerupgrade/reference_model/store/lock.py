@@ -1,0 +1,58 @@
+"""The lock on one server."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from peerupgrade.core.messages.broadcasts import Broadcast, LockReleased, MasterHeartbeat
+from peerupgrade.core.messages.locks import (
+    AcquireLock,
+    ExtendLock,
+    LockReply,
+    LockRequest,
+    ReleaseLock,
+)
+from peerupgrade.reference_model.store.state import LockState, StoreState
+
+
+def execute_lock(
+    lock: LockState,
+    request: LockRequest,
+    now_ms: int,
+    store: StoreState | None = None,
+    identity: str = "",
+) -> tuple[LockReply, list[Broadcast]]:
+    """Carry out a request to a lock server.
+
+    Args:
+        lock: changed in place.
+        request: what to do.
+        now_ms: the server's clock.
+        store: its state, if the server is also the store.
+        identity: of its process in that case.
+    """
+    held = bool(lock.token) and now_ms < lock.until_ms
+    match request:
+        case AcquireLock(token, ttl_ms):
+            if held and lock.token != token:
+                return LockReply(False, lock.until_ms - now_ms, lock.epoch), []
+            lock.token, lock.until_ms = token, now_ms + ttl_ms
+            return LockReply(True, 0, lock.epoch), []
+        case ExtendLock(token, ttl_ms, epoch):
+            if not held or lock.token != token:
+                return LockReply(False, 0, lock.epoch), []
+            lock.until_ms = now_ms + ttl_ms
+            lock.epoch = max(lock.epoch, epoch)
+            record = store.record if store else None
+            known = (record.epoch, record.revision) if record else (0, 0)
+            members_revision = store.members_revision if store else 0
+            members = len(store.members) if store else 0
+            heartbeat = MasterHeartbeat(epoch, *known, members_revision, ttl_ms, identity, members)
+            return LockReply(True, 0, lock.epoch), [heartbeat]
+        case ReleaseLock(token):
+            if not held or lock.token != token:
+                return LockReply(False, 0, lock.epoch), []
+            lock.token, lock.until_ms = "", 0
+            return LockReply(True, 0, lock.epoch), [LockReleased()]
+        case _:
+            assert_never(request)

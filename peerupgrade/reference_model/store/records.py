@@ -1,0 +1,155 @@
+"""Requests to read and write shared data.
+
+Theory of operation: a record consists of its format, a stamp and a payload that only the codec
+understands. A write names its writer and the acting version under which it was made (`Origin`). It
+is refused once either is outdated (R8). So after every member has confirmed an acting version, no
+record in an older format can appear any more, not even from a delayed write. Conversions rely on
+that.
+
+A write is not refused because the store is unverified. Lost writes are always the latest ones, so
+the remaining state existed at some time, and the write is checked against it. Before anything else
+is converted, the store is verified and every member confirms again (see `converting`). Refusing
+writes would only stop applications for a whole quarantine.
+
+Before the acting version is lowered (`Downgrade`), writes in formats that the older version cannot
+read are refused. Writes that are delayed until after the downgrade are refused by R8. In a
+`Probation`, newer formats are refused, too.
+
+An expired record counts as deleted, whether or not it has been removed yet. Every write removes a
+few expired records, so the counters remain nearly exact.
+
+While records are moved to this partition, deleted and expired ones are kept: they prove that a copy
+which arrives later is outdated (see `moving`).
+"""
+
+from __future__ import annotations
+
+from peerupgrade.core.messages.replies import (
+    Fetched,
+    Mismatch,
+    Reply,
+    Scanned,
+    Stale,
+    Unmoved,
+    Written,
+)
+from peerupgrade.core.messages.requests import Delete, Fetch, Origin, Put, Scan, StoredRecord, Write
+from peerupgrade.reference_model.store.state import DELETED, CollectionState, Transaction
+
+PURGED_MAX = 20  # expired records that one request removes, unless it says otherwise
+# No stamp of an earlier layout is used again. write.lua also skips those of lost writes.
+_STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
+
+
+def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
+    """Refuse a writer that is no longer a member, or whose acting version is outdated (R8)."""
+    record, is_partition = tx.state.record, tx.state.writers is not None
+    if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38
+        return Stale("fence")
+    if record is None or record.generation != origin.generation:
+        return Stale("member")
+    incarnation = tx.state.incarnation_of(origin.id)
+    if not incarnation or incarnation != origin.incarnation:  # mutant: R8b
+        return Stale("member")
+    if record.raised_revision != origin.raised_revision:  # mutant: R8
+        return Stale("acting")
+    return None
+
+
+def is_expired(tx: Transaction, record: StoredRecord) -> bool:
+    """True if the record has expired."""
+    return 0 < record.expires_at_ms <= tx.now_ms
+
+
+def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) -> None:
+    """Remove some of the expired records, the oldest first."""
+    if tx.receives_records:  # mutant: R39 expired
+        return
+    due = sorted(
+        (record.expires_at_ms, key)
+        for key, record in collection.records.items()
+        if is_expired(tx, record)
+    )
+    for _, key in due[:most]:
+        collection.drop(key)
+
+
+def write(tx: Transaction, request: Write) -> Reply:
+    """Change records, all or none."""
+    refused = stale_reply(tx, request.origin)
+    if refused is not None:
+        return refused
+    if tx.layout != request.layout:  # mutant: R39 layout
+        return Stale("layout")
+    if _writes_forbidden_format(tx, request):  # mutant: R8d
+        return Stale("acting")
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    purge(tx, collection, max(PURGED_MAX, 2 * len(request.changes)))  # more than it adds
+    for index, change in enumerate(request.changes):
+        known = collection.records.get(change.key)
+        # mutant: R39 expected
+        if known is None and change.expect is not None and tx.receives_records:
+            return Unmoved(index)
+        stamp = known.stamp if known is not None and not is_expired(tx, known) else 0
+        if change.expect not in (None, stamp):
+            return Mismatch(index, stamp)
+    written = Written(tuple(_change(tx, collection, change) for change in request.changes))
+    if collection.last_stamp or collection.records:
+        tx.state.collections[request.collection] = collection
+    return written
+
+
+def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
+    """True if the version to which the cluster returns or may return could not read the records."""
+    record = tx.state.record
+    return record is not None and any(
+        isinstance(change, Put) and record.refuses_format(change.format)
+        for change in request.changes
+    )
+
+
+def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
+    if isinstance(change, Delete):
+        collection.drop(change.key)
+        if tx.receives_records:  # mutant: R39 deleted
+            collection.records[change.key] = DELETED
+        return 0
+    collection.last_stamp = max(collection.last_stamp, tx.layout * _STAMPS_PER_LAYOUT) + 1
+    expires_at_ms = tx.now_ms + change.ttl_ms if change.ttl_ms else 0
+    record = StoredRecord(change.format, collection.last_stamp, change.payload, expires_at_ms)
+    collection.store(change.key, record)
+    return record.stamp
+
+
+def fetch(tx: Transaction, request: Fetch) -> Fetched:
+    """Read records by key."""
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    found = [collection.records.get(key) for key in request.keys]
+    expired = tuple(at for at, record in enumerate(found) if record and is_expired(tx, record))
+    there = (None if at in expired else record for at, record in enumerate(found))
+    return Fetched(tuple(there), expired)
+
+
+def scan(tx: Transaction, request: Scan) -> Scanned:
+    """Read some records."""
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    cursor, page = read_page(collection, request.cursor, request.count)
+    return Scanned(
+        cursor,
+        tuple(
+            (key, record) for key, record in page if request.expired or not is_expired(tx, record)
+        ),
+    )
+
+
+def read_page(
+    collection: CollectionState, cursor: str, count: int
+) -> tuple[str, list[tuple[str, StoredRecord]]]:
+    """Return the next cursor and about `count` records; "0" is the first and the last cursor.
+
+    Other cursors of this store are a dot and the last key returned.
+    """
+    after = cursor[1:] if cursor != "0" else None
+    keys = sorted(key for key in collection.records if after is None or key > after)
+    page = [(key, collection.records[key]) for key in keys[:count]]
+    return (f".{keys[count - 1]}" if len(keys) > count else "0"), page

@@ -1,0 +1,1 @@
+"""Helps to put things into words: enums that describe themselves, and texts without secrets."""
