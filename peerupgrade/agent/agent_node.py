@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-
-from msgspec import structs
 
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.reload import DETAILS, TOKENS
@@ -15,10 +13,8 @@ from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.output.output_log import OUTPUT_LOG
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.knowledge import NodeState
-from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
-    InstalledChanged,
     ProgramChanged,
     ProgramState,
 )
@@ -61,24 +57,24 @@ class AgentNode(Node):
         connect: Connect = open_ports,
     ) -> None:
         super().__init__(settings, connect=connect)
-        self._read_store = read_store
-        self._config = structs.replace(self._config, has_own_program=False, continues=continues)
-        self._on_change: list[Callable[[], None]] = []
-        self._application.output = OUTPUT_LOG.newer
+        role = self._internals.role
+        role.has_own_program, role.continues, role.read_store = False, continues, read_store
+        self._internals.application.output = OUTPUT_LOG.newer
+        self._internals.after_start.append(self._start_tasks)
         self._read_labels: ReadLabels | None = None
         self._read: Mapping[str, str] = {}  # labels with the values that were read last
 
     def supervise(self, supervision: Supervision) -> None:
         """Announce that the agent runs the program, and reports its state by `program_changed`."""
-        self._supervision = supervision
+        self._internals.role.supervision = supervision
 
     def let_releases_take_over(self) -> None:
         """Announce that a new release starts beside the one that serves."""
-        self._config = structs.replace(self._config, takes_over=True)
+        self._internals.role.takes_over = True
 
     def remember_switches(self) -> None:
         """Announce that a switch must be repeated after a restart, until it has succeeded."""
-        self._config = structs.replace(self._config, has_lasting_switches=True)
+        self._internals.role.has_lasting_switches = True
 
     def program_changed(self, state: ProgramState, how: str = "") -> None:
         """Report that the program was started, has exited, or was stopped on purpose.
@@ -87,47 +83,42 @@ class AgentNode(Node):
             state: its new state.
             how: description of an exit.
         """
-        self._parts.driver.feed(ProgramChanged(state, how))
+        self._internals.feed(ProgramChanged(state, how))
 
     def notify(self, receivers: tuple[Notifying, ...]) -> None:
         """Set who is told what operators should know."""
-        self._notifying = receivers
+        self._internals.role.receivers = receivers
 
-    async def _start(self) -> None:
-        await super()._start()
-        parts = self._parts
+    def _start_tasks(self) -> None:
+        started = self._internals.started
 
         def look_up() -> Iterable[ConfigError]:
-            return self._application.look_up(str(self.status().installed))
+            return self._internals.application.look_up(str(self.status().installed))
 
-        report = report_failing_commands(self.settings.name, parts.ports.store, look_up)
-        parts.driver.spawn(report)
+        report = report_failing_commands(self.settings.name, started.ports.store, look_up)
+        started.driver.spawn(report)
         if self._read_labels is not None:
-            parts.driver.spawn(self._keep_labels_current())
+            started.driver.spawn(self._keep_labels_current())
 
     def read_installed_with(self, read: ReadInstalled) -> None:
         """Set the function that reads the installed and the lowest supported version."""
-
-        async def read_versions() -> InstalledChanged:
-            return self._versions.installed(*await read())
-
-        self._application.turns.read_with(read_versions)
+        self._internals.read_installed_with(read)
 
     def on_every_raise(self, phase: StepPhase, hook: HookOfCommand) -> None:
         """Set the hook of a phase for every version that the cluster rises to."""
-        self._application.hooks.register_command(phase, hook)
+        self._internals.application.hooks.register_command(phase, hook)
 
     def ask_lowest_supported_with(self, ask: Callable[[str], Awaitable[str]]) -> None:
         """Set the function that returns the lowest version that any release supports."""
-        self._application.lowest_supported_by = ask
+        self._internals.application.lowest_supported_by = ask
 
     def known_record(self) -> ClusterRecord | None:
         """Return the newest cluster record that this node knows."""
-        return self._parts.core.membership.record
+        return self._internals.membership.record
 
     def look_up_with(self, look_up: LookUp) -> None:
         """Set the function that finds commands which cannot run in an upgrade."""
-        self._application.look_up = look_up
+        self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
         """Set the function that reads labels whose values change."""
@@ -143,7 +134,7 @@ class AgentNode(Node):
         found = await self._read_labels()
         if found != self._read:
             changed = replace(self.settings, labels={**self.settings.labels, **found})
-            self._parts.driver.feed(DetailsChanged(labels=changed.shown_labels))
+            self._internals.feed(DetailsChanged(labels=changed.shown_labels))
             self._read = found
 
     async def _keep_labels_current(self) -> None:
@@ -163,12 +154,13 @@ class AgentNode(Node):
         Raises:
             ConfigError: the tokens cannot be read; they have not changed.
         """
-        if TOKENS & set(changed) and self._served is not None:
-            self._served.change_tokens(settings)
+        served = self._internals.served
+        if TOKENS & set(changed) and served is not None:
+            served.change_tokens(settings)
         if DETAILS & set(changed):
-            address = settings.address or (self._served.address if self._served else "")
+            address = settings.address or (served.address if served else "")
             labels = {**settings.shown_labels, **self._read}
-            self._parts.driver.feed(DetailsChanged(address, labels))
+            self._internals.feed(DetailsChanged(address, labels))
             self.settings = replace(self.settings, labels=settings.labels, address=settings.address)
 
     @property
@@ -177,7 +169,7 @@ class AgentNode(Node):
 
         A drain step that reports a wait has not begun to do so.
         """
-        progress = self._parts.core.membership.persisted_state.turn_progress
+        progress = self._internals.membership.persisted_state.turn_progress
         if progress is None or progress.state is not TurnState.RUNNING:
             return False
         waits = progress.step is TurnStep.DRAIN and progress.note
@@ -186,16 +178,16 @@ class AgentNode(Node):
     @property
     def is_returning(self) -> bool:
         """True while the node waits to be admitted again at the end of its upgrade."""
-        progress = self._parts.core.membership.disk.newest.turn_progress
+        progress = self._internals.membership.disk.newest.turn_progress
         return progress is not None and progress.step is TurnStep.RETURN and not progress.is_over
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback()` whenever the state of the node may have changed."""
-        self._on_change.append(callback)
+        self._internals.after_input.append(callback)
 
     async def wait_admitted(self) -> None:
         """Wait until the store has admitted or refused the node."""
-        await self._waiters.until(lambda: self.status().state is not NodeState.STARTING)
+        await self._internals.wait_until(lambda: self.status().state is not NodeState.STARTING)
 
     async def disconnect(self) -> float:
         """Hand mastership over, and disconnect without leaving the cluster or being away.
@@ -205,18 +197,13 @@ class AgentNode(Node):
         """
         if await self.operations.resign():
             await asyncio.sleep(_RELEASE_S)
-        deadline_s = self._parts.core.membership.lease.deadline_s if self.settings.lease_s else 0.0
+        deadline_s = self._internals.membership.lease.deadline_s if self.settings.lease_s else 0.0
         await self.kill()
         return deadline_s
 
     def log_event(self, event: EventName, detail: str) -> None:
         """Add an event to the log and to the event stream."""
-        self._events.publish(event, detail, self._parts.core.membership.record)
-
-    def _after_input(self, emitted: Sequence[Emit]) -> None:
-        super()._after_input(emitted)
-        for callback in self._on_change:
-            callback()
+        self._internals.publish(event, detail)
 
 
 async def read_labels(settings: AgentSettings) -> dict[str, str]:

@@ -21,7 +21,7 @@ from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import Metric
 
 from peerupgrade.api.node_view import ClusterReport, NodeView
-from peerupgrade.compat.api import METRIC_LABELS
+from peerupgrade.api.old_names import METRIC_LABELS
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition

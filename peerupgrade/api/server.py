@@ -21,11 +21,11 @@ from peerupgrade.api.declare import JSON, Endpoint, Stream
 from peerupgrade.api.endpoints import ENDPOINTS, Contract
 from peerupgrade.api.guard import Guard, HttpError, errors_as_json
 from peerupgrade.api.node_view import NodeView
+from peerupgrade.api.old_names import encode, old_headers, rename_parameters
 from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import TEXT_MAX
 from peerupgrade.api.structs.status import Probe
 from peerupgrade.api.tokens import Token
-from peerupgrade.compat.api import encode, old_headers, rename_parameters
 from peerupgrade.compat.guide import SECTIONS
 from peerupgrade.errors import ConfigError
 from peerupgrade.guide.html import CONTENT_SECURITY_POLICY

@@ -5,19 +5,13 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Awaitable, Callable
-from dataclasses import field, make_dataclass
 from operator import attrgetter
-from typing import Any, TypeVar
-
-import msgspec
-from msgspec import NODEFAULT
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from peerupgrade.compat.names import warn
-from peerupgrade.core.explain.node_status import NodeStatus
-from peerupgrade.core.membership.health import Probing
-from peerupgrade.core.messages.inputs import DetailsChanged
+from peerupgrade.core.messages.inputs import DetailsChanged, Input
 from peerupgrade.core.messages.requests import ReleaseHold, Resolve, SetHold
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.events import EventName
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -64,8 +58,22 @@ def _awaited(old: str, new: str) -> Any:
     return call
 
 
-class OldNode:
+class _Internals(Protocol):
+    """What the old methods of a node need of `runtime.internals.Internals`."""
+
+    after_input: list[Callable[[], None]]
+
+    def feed(self, event: Input) -> None: ...
+
+    def publish(self, event: EventName, detail: str) -> None: ...
+
+    def read_installed_with(self, read: Callable[[], Awaitable[tuple[str, str]]]) -> None: ...
+
+
+class _OldMethods:
     """Methods that only older releases of `Node` document."""
+
+    _internals: _Internals
 
     change = _awaited("change", "operations.submit")
     doctor = _awaited("doctor", "operations.doctor")
@@ -99,64 +107,60 @@ class OldNode:
         count: int = (await self.change(Resolve(collection, key, verdict, by))).count
         return count
 
-    def installed_by(self: Any, read: Callable[[], Awaitable[tuple[str, str]]]) -> None:
+    def installed_by(self, read: Callable[[], Awaitable[tuple[str, str]]]) -> None:
         """Set the function that reads the installed and the lowest supported version."""
+        self._internals.read_installed_with(read)
 
-        async def read_versions() -> Any:
-            return self._versions.installed(*await read())
-
-        self._application.turns.read_with(read_versions)
-
-    def reached_at(self: Any, address: str) -> None:
+    def reached_at(self, address: str) -> None:
         """Set the address that other nodes are shown."""
-        self._parts.driver.feed(DetailsChanged(address=address))
+        self._internals.feed(DetailsChanged(address=address))
 
-    def tell(self: Any, event: str, detail: str) -> None:
+    def tell(self, event: Any, detail: str) -> None:
         """Publish an event."""
-        self._events.publish(event, detail, self.status().record)
+        self._internals.publish(event, detail)
 
-    def watch(self: Any, watcher: Callable[[], None]) -> None:
+    def watch(self, watcher: Callable[[], None]) -> None:
         """Call a function whenever the state of the node may have changed."""
-        notify = self._waiters.notify
+        self._internals.after_input.append(watcher)
 
-        def notify_all() -> None:
-            notify()
-            watcher()
+    def __dir__(self) -> list[str]:
+        """Keep the old methods out of the completions of shells, notebooks and debuggers."""
+        old = {name for name in vars(_OldMethods) if not name.startswith("_")}
+        return [name for name in super().__dir__() if name not in old]
 
-        self._waiters.notify = notify_all
+
+if TYPE_CHECKING:
+
+    class OldNode:
+        """Editors and type checkers see none of the old methods, so that no new code calls them."""
+
+else:
+
+    class OldNode(_OldMethods):
+        """The base class that gives `Node` its old methods."""
+
+
+class _SavesProgress(Protocol):
+    """What the old methods of a `StepContext` need to save the progress of their hook."""
+
+    async def save(self, **changes: Any) -> None: ...
+
+    async def save_failure(self, error: Exception) -> None: ...
 
 
 class OldStepContext:
     """Methods that only older releases of `StepContext` document. The node calls them itself."""
 
-    async def begun(self: Any) -> None:
+    _progress: _SavesProgress
+
+    async def begun(self) -> None:
         """Show that the step runs."""
         await self._progress.save()
 
-    async def finished(self: Any) -> None:
+    async def finished(self) -> None:
         """Save that the step has succeeded."""
         await self._progress.save(finished=True, failure="")
 
-    async def failed(self: Any, error: Exception) -> None:
+    async def failed(self, error: Exception) -> None:
         """Show why the step has failed."""
         await self._progress.save_failure(error)
-
-
-# --- values ---------------------------------------------------------------------------------------
-
-_ATTRIBUTES = {
-    NodeStatus: {"master_silent_s": "since_heartbeat_s", "store_silent_s": "store_unreachable_s"},
-    ClusterRecord: {"raising": "is_raising", "settled": "is_settled", "before": "prepared"},
-}
-for _kind, _names in _ATTRIBUTES.items():
-    for _old, _new in _names.items():
-        setattr(_kind, _old, property(attrgetter(_new)))
-
-# These were dataclasses, so `dataclasses.replace` and the like work with them.
-for _kind in (Probing, NodeStatus):
-    _fields = [
-        (one.name, one.type, field() if one.default is NODEFAULT else field(default=one.default))
-        for one in msgspec.structs.fields(_kind)
-    ]
-    _like = make_dataclass(_kind.__name__, _fields)
-    _kind.__dataclass_fields__ = _like.__dataclass_fields__  # type: ignore[attr-defined]

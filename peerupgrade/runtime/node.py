@@ -19,7 +19,6 @@ import socket
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -61,6 +60,7 @@ from peerupgrade.runtime.connections import Connect, open_ports, place_of
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.event_log import Events
 from peerupgrade.runtime.fork_memory import ForkMemory
+from peerupgrade.runtime.internals import Internals, Started
 from peerupgrade.runtime.lifetime import NodeThread, StopAtEnd
 from peerupgrade.runtime.notifier import Notifier
 from peerupgrade.runtime.operations import Operations
@@ -73,7 +73,7 @@ from peerupgrade.runtime.program.switches import OnActing
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
 from peerupgrade.runtime.receivers import Notifying, OnNotification
-from peerupgrade.runtime.serving import Listening, serve
+from peerupgrade.runtime.serving import serve
 from peerupgrade.runtime.startup import Startup
 from peerupgrade.runtime.version_reader import VersionReader, supported
 from peerupgrade.runtime.waiters import Waiters, finishes_within
@@ -95,19 +95,6 @@ _HealthCheck = TypeVar("_HealthCheck", bound=HealthCheck)
 _Measure = TypeVar("_Measure", bound=Measure)
 _OnNotification = TypeVar("_OnNotification", bound=OnNotification)
 _RunStep = TypeVar("_RunStep", bound=RunStep)
-
-
-@dataclass(frozen=True, slots=True)
-class _Started:
-    """Everything that a node has once it was started."""
-
-    process: int
-    loop: asyncio.AbstractEventLoop
-    core: NodeCore
-    ports: Ports
-    driver: Driver
-    conditions: NodeConditions
-    operations: Operations
 
 
 class Node(OldNode):
@@ -134,23 +121,22 @@ class Node(OldNode):
         keep_secret(settings.token)
         self.settings = self._given = settings
         self._connect = connect
-        self._read_store: Callable[[], str] | None = None
         self._versions = VersionReader(settings)
         self._config = _config(settings, self.scheme)
         self._application = Application(
             settings.name, settings.cluster, self._parse, self._config.installed
         )
-        self._supervision: Supervision | None = None
-        self._notifying: tuple[Notifying, ...] = ()
         self._resources = AsyncExitStack()
         self._http = AsyncExitStack()
         self._waiters = Waiters()
         self._events = Events(settings.name)
+        self._internals = Internals(
+            self._application, self._versions, self._events, lambda: self._parts
+        )
         self._is_running = False
-        self._started: _Started | None = None
+        self._started: Started | None = None
         self._has_warned = False
         self._lacks_types = False  # the cluster was last seen below the protocol level for them
-        self._served: Listening | None = None
         self._expects_startup = False
         self._startup: Startup | None = None
         self._stop_at_end: StopAtEnd | None = None
@@ -204,7 +190,8 @@ class Node(OldNode):
         if self.settings.ephemeral:  # not earlier, because the process may have been forked since
             self._rename(_generated_name(self._given.name))
         has_startup, self._expects_startup = self._expects_startup, False
-        more = () if self._read_store is None else (self._read_store,)
+        role = self._internals.role
+        more = () if role.read_store is None else (role.read_store,)
         connecting = self._connect(self.settings, *more)
         ports, links = await self._resources.enter_async_context(connecting)
         core = await self._make_core(ports, has_startup=has_startup)
@@ -221,22 +208,24 @@ class Node(OldNode):
             application=self._application,
             waiters=self._waiters,
             event_log=self._events,
-            receivers=self._notifying,
+            receivers=role.receivers,
         )
         conditions = NodeConditions(core, driver, self._waiters, ports, self.settings.cluster)
         self._startup = Startup(driver.feed, ports.clock.now_s) if has_startup else None
         place = os.getpid(), asyncio.get_running_loop()
-        self._started = _Started(*place, core, ports, driver, conditions, operations)
+        self._started = Started(*place, core, ports, driver, self._waiters, conditions, operations)
         driver.start()
         if self._startup is not None and self._application.switches.has_callbacks:
             operates = partial(self._waiters.until, lambda: core.membership.operating is not None)
             driver.spawn(self._startup.limit(operates))
-        for wanted in self._notifying:
+        for wanted in role.receivers:
             driver.spawn(Notifier(wanted, operations).run())
         if ports.transport is not None:
             await ports.transport.start(driver.receive_packet)
         if core.config.has_own_program:
             self._stop_at_end = StopAtEnd(self.stop, self.settings.stop_timeout_s)
+        for callback in self._internals.after_start:
+            callback()
 
     def _rename(self, name: str) -> None:
         self.settings = dataclasses.replace(self.settings, name=name)
@@ -244,10 +233,15 @@ class Node(OldNode):
         self._application.name = self._events.node = name
 
     async def _make_core(self, ports: Ports, *, has_startup: bool) -> NodeCore:
-        settings, application = self.settings, self._application
+        settings, application, role = self.settings, self._application, self._internals.role
         gossiping = await self._gossip_config(ports.transport)
         config = replace(
             self._config,
+            joins=role.joins,
+            has_own_program=role.has_own_program,
+            continues=role.continues,
+            takes_over=role.takes_over,
+            has_lasting_switches=role.has_lasting_switches,
             collections={name: one.versions for name, one in application.formats.items()},
             steps={} if settings.observer else application.hooks.versions,
             installs=application.turns.installs,
@@ -268,7 +262,7 @@ class Node(OldNode):
             rng=ports.rng,
             pace=Pace(full=settings.conversion_pace == "full"),
             probing=application.health_checks.probing,
-            supervision=Supervision(healthy_after_s=0.0) if has_startup else self._supervision,
+            supervision=Supervision(healthy_after_s=0.0) if has_startup else role.supervision,
             checks=application.upgrade_checks.all,
             gossiping=gossiping,
         )
@@ -347,7 +341,7 @@ class Node(OldNode):
         """
         if not self.settings.listen:
             return ""
-        self._served = served = await serve(self.settings, self.operations, self._http)
+        self._internals.served = served = await serve(self.settings, self.operations, self._http)
         if not self.settings.address:
             self._parts.driver.feed(DetailsChanged(address=served.address))
         return served.url
@@ -390,7 +384,7 @@ class Node(OldNode):
         if pending is not None:
             await pending.dismiss()
 
-    async def _sign_off(self, parts: _Started, leave: bool) -> None:
+    async def _sign_off(self, parts: Started, leave: bool) -> None:
         """Drain the node and update its membership; both share `stop_timeout_s`."""
         timeout_s, now_s = self.settings.stop_timeout_s, parts.ports.clock.now_s
         deadline_s = now_s() + timeout_s
@@ -597,7 +591,7 @@ class Node(OldNode):
         return self.scheme.parse(version)
 
     @property
-    def _parts(self) -> _Started:
+    def _parts(self) -> Started:
         self._follow_fork()
         if self._started is None:
             raise UnavailableError(
@@ -812,7 +806,7 @@ class Node(OldNode):
             ConfigError: it is not a function.
         """
         check_callback("on_refused_password", read_store)
-        self._read_store = read_store
+        self._internals.role.read_store = read_store
         return read_store
 
     def on_health(self, check: _HealthCheck, probing: Probing = _DEFAULT_PROBING) -> _HealthCheck:
@@ -872,11 +866,11 @@ class Node(OldNode):
         Raises:
             ConfigError: it is not a function, there already is one, or there is no such event.
         """
-        if self._notifying:
+        if self._internals.role.receivers:
             raise ConfigError(
                 "on_notification already has a callback", hint="let one function call the others"
             )
-        self._notifying = (Notifying(callback, events, blocked_s),)
+        self._internals.role.receivers = (Notifying(callback, events, blocked_s),)
         return callback
 
     def installed_changed(self, installed: str, lowest_supported: str | None = None) -> None:
@@ -905,6 +899,8 @@ class Node(OldNode):
             self._started.conditions.log_trouble()
             self._tell_later_workers(self._started.core.membership)
         self._waiters.notify()
+        for callback in self._internals.after_input:
+            callback()
 
     def _tell_later_workers(self, membership: Membership) -> None:
         if self._fork_memory is None:

@@ -9,8 +9,6 @@ from __future__ import annotations
 import secrets
 from typing import Any
 
-from msgspec.structs import replace
-
 from peerupgrade.api.client import Client
 from peerupgrade.core.model.schemes import LIST, parse_scheme
 from peerupgrade.errors import NotFoundError, UnavailableError
@@ -30,7 +28,7 @@ class Visitor(Node):
             name="command", cluster=cluster, installed="0", store=store, observer=True, token=token
         )
         super().__init__(settings)
-        self._config = replace(self._config, joins=False)
+        self._internals.role.joins = False
 
     async def wait_operating(self, *, patient: bool = False) -> None:
         """Wait until the cluster and its master are known.
@@ -39,9 +37,9 @@ class Visitor(Node):
             UnavailableError: the store does not answer.
             NotFoundError: it does not have this cluster.
         """
-        core, driver = self._parts.core, self._parts.driver
+        core, driver = self._internals.started.core, self._internals.started.driver
         membership = core.membership
-        await self._waiters.until(
+        await self._internals.wait_until(
             lambda: bool(membership.view or membership.store_failure or driver.failure)
         )
         if membership.view is None:
@@ -51,14 +49,15 @@ class Visitor(Node):
                 f"the store has no cluster {self.settings.cluster!r}",
                 hint="give its name with --cluster, and check the URL",
             )
-        self._versions.scheme = parse_scheme(membership.view.record.scheme)
-        heard = self._waiters.until(lambda: core.mastership.master_seen_s is not None)
+        self._internals.versions.scheme = parse_scheme(membership.view.record.scheme)
+        heard = self._internals.wait_until(lambda: core.mastership.master_seen_s is not None)
         await finishes_within(heard, _HEARTBEAT_S)
 
     def client(self) -> Client:
         """Return a client for this node's API."""
-        assert self._served is not None
-        return Client(self._served.url, self.settings.token)
+        served = self._internals.served
+        assert served is not None
+        return Client(served.url, self.settings.token)
 
     def caretaker(self) -> Node | None:
         """Return an observer that can decide a downgrade; None if the cluster has a master."""

@@ -5,10 +5,10 @@ import json
 import msgspec
 import pytest
 
+from peerupgrade.api.old_names import encode, old_headers, rename_parameters
 from peerupgrade.api.structs import members, status, upgrade
 from peerupgrade.api.structs.requests import ResolveParked, StartUpgrade
 from peerupgrade.api.structs.strategy import StrategyOptions
-from peerupgrade.compat.api import encode, old_headers, rename_parameters
 
 
 def answer(response):

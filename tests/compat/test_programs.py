@@ -55,8 +55,16 @@ async def test_methods_of_a_node(node):
             await node.set_away(True)
         status = node.status()
         assert status.store_silent_s == 0
+        assert status.record.settled
         assert dataclasses.replace(status, name="b").name == "b"
     assert "2.0" in changes
+
+
+def test_a_node_shows_only_the_methods_of_today():
+    node = peerupgrade.Node(peerupgrade.Settings(name="a", installed="1.0"))
+    assert {"is_active", "wait_settled"} <= set(dir(node))
+    assert not {"settled", "steer", "watch"} & set(dir(node))
+    assert callable(node.settled)
 
 
 def test_the_argument_look():

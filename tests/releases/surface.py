@@ -2,7 +2,7 @@
 
 A surface is a tree of mappings. Its leaves say what a name means. Additions are always allowed,
 except for something that callers must now give. `python -m tests.releases.surface` prints that of
-the release whose packages it finds; a kept one has no package `compat`.
+the release whose packages it finds.
 """
 
 import inspect
@@ -11,11 +11,10 @@ import re
 import sys
 from importlib import import_module
 
-import msgspec
-
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.agent.config.configuration import _OTHER_VARIABLES, DECLARED, variable_name
 from peerupgrade.api.metrics import MetricName
+from peerupgrade.api.old_names import METRIC_LABELS, encode
 from peerupgrade.api.openapi import _subclasses, document
 from peerupgrade.api.structs.base import Response
 from peerupgrade.cli import _app
@@ -33,11 +32,6 @@ from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
 from peerupgrade.errors import ExitCode
 from peerupgrade.reading.declarations import expected
-
-try:
-    from peerupgrade.compat.api import METRIC_LABELS, encode
-except ImportError:
-    METRIC_LABELS, encode = {}, msgspec.json.encode
 
 REQUIRED, OPTIONAL = "required", "optional"
 _MODULES = (

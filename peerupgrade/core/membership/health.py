@@ -32,6 +32,7 @@ from peerupgrade.core.messages.inputs import Probed, ProgramChanged, ProgramStat
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState
+from peerupgrade.core.model.old_names import FormerDataclass
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
@@ -39,7 +40,7 @@ _NOTE_CHARS_MAX = 400
 _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
 
 
-class Probing(Struct, frozen=True):
+class Probing(FormerDataclass, frozen=True):
     """Settings of the health probes.
 
     Attributes:

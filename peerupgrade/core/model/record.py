@@ -15,6 +15,7 @@ from msgspec import Struct
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.levels import LOWEST_LEVEL
+from peerupgrade.core.model.old_names import OldClusterRecord
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.schemes import PEP440
@@ -107,7 +108,7 @@ class Repartition(Struct, frozen=True):
     revision: int
 
 
-class ClusterRecord(Struct, frozen=True):
+class ClusterRecord(OldClusterRecord, frozen=True):
     """The state that the cluster agrees on; the versions are None until it has formed."""
 
     generation: str

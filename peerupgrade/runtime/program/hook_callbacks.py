@@ -68,7 +68,7 @@ class StepContext(OldStepContext):
 
     def __init__(self, progress: HookRecorder) -> None:
         state = progress.state
-        self._progress = progress
+        self._progress: HookRecorder = progress
         self.version = str(state.version)
         self.name = state.name
         self.epoch = progress.epoch

@@ -1,7 +1,8 @@
 """Old names in requests and responses of the HTTP interface, and so in what commands print as JSON.
 
 Old fields are in responses beside those of today. Where an old name means something else today, the
-newer meaning stays.
+newer meaning stays. The tables are here and not in `compat`, because they refer to the types of the
+API, which that package may not import.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.api.structs import conversion, members, requests, status, strategy, upgrade
 from peerupgrade.core.model.rollout_options import OPTIONS
 
 _Value: TypeAlias = Callable[[Any], Any]
 
 
-def _percentage(strategy: Any) -> int:
-    budget = getattr(strategy, "budget", 1)
+def _percentage(options: Any) -> int:
+    budget = getattr(options, "budget", 1)
     return int(budget.removesuffix("%")) if isinstance(budget, str) else 0
 
 
@@ -31,50 +33,62 @@ def _option(name: str) -> _Value:
 _CONDITIONS = {"suspected": "suspect", "unknown": "unheard"}
 _STRATEGY = ("canary", "soak_s", "one_zone", "windows", "failures", "bake_s", "on_unhealthy")
 # Type of a part of a response -> old field -> field of today, or function of the part.
-_RESPONSES: Mapping[str, Mapping[str, str | _Value]] = {
-    "Admission": {"standing": "membership"},
-    "Batch": {"begins_at": "starts_at", "begins_at_ms": "starts_at_ms"},
-    "Cluster": {"asked": "answered_by", "members": "member_count", "blockers": "blocker_count"},
-    "ClusterRecord": {"pause": "data_pause", "completion": "last_upgrade"},
-    "CollectionProgress": {"left": "to_convert", "done": "progress"},
-    "CollectionRehearsal": {
+_RESPONSES: Mapping[type, Mapping[str, str | _Value]] = {
+    upgrade.Admission: {"standing": "membership"},
+    upgrade.Batch: {"begins_at": "starts_at", "begins_at_ms": "starts_at_ms"},
+    status.Cluster: {
+        "asked": "answered_by",
+        "members": "member_count",
+        "blockers": "blocker_count",
+    },
+    status.ClusterRecord: {"pause": "data_pause", "completion": "last_upgrade"},
+    conversion.CollectionProgress: {"left": "to_convert", "done": "progress"},
+    conversion.CollectionRehearsal: {
         "way_back": "reversible",
         "bytes_before": "before_bytes",
         "bytes_after": "after_bytes",
     },
-    "DowngradePlan": {"forbidden_by": "obstacles"},
-    "GossipNode": {"standing": "membership"},
-    "GossipZone": {"zone": "name"},
-    "Member": {"listed": "registered", "standing": "membership", "failure": "callback_failure"},
-    "NodeInfo": {
+    upgrade.DowngradePlan: {"forbidden_by": "obstacles"},
+    members.GossipNode: {"standing": "membership"},
+    members.GossipZone: {"zone": "name"},
+    members.Member: {
+        "listed": "registered",
+        "standing": "membership",
+        "failure": "callback_failure",
+    },
+    status.NodeInfo: {
         "failure": "callback_failure",
         "before_failure": "step_failure",
         "master_silent_s": "master_last_contact_s",
     },
-    "PlannedNode": {"standing": "membership", "answers": "reachable", "hands_over": "resigns"},
-    "Reachability": {
+    upgrade.PlannedNode: {
+        "standing": "membership",
+        "answers": "reachable",
+        "hands_over": "resigns",
+    },
+    members.Reachability: {
         "condition": lambda one: _CONDITIONS.get(one.gossip_state, one.gossip_state),
         "judged_by": "reported_by",
         "last_heard_s": "last_contact_s",
     },
-    "RequestedDowngrade": {"begun": "started"},
-    "Rollout": {
+    status.RequestedDowngrade: {"begun": "started"},
+    upgrade.Rollout: {
         "budget": lambda one: 1 if _percentage(one.strategy) else _option("budget")(one),
         "budget_percent": lambda one: _percentage(one.strategy),
         **{name: _option(name) for name in _STRATEGY},
         "returning": "rolling_back",
     },
-    "RolloutMember": {"standing": "membership"},
-    "StepProgress": {
+    upgrade.RolloutMember: {"standing": "membership"},
+    conversion.StepProgress: {
         "done": "progress",
         "began_at": "started_at",
         "began_at_ms": "started_at_ms",
     },
-    "StrategyOptions": {"budget_percent": _percentage},
-    "Topology": {"asked": "answered_by"},
-    "Traffic": {"heard": "received"},
-    "Upgrade": {"ended": "last_rollout"},
-    "UpgradePlan": {
+    strategy.StrategyOptions: {"budget_percent": _percentage},
+    members.Topology: {"asked": "answered_by"},
+    members.Traffic: {"heard": "received"},
+    upgrade.Upgrade: {"ended": "last_rollout"},
+    upgrade.UpgradePlan: {
         "in_between": "intermediate",
         "in_the_way": "blockers",
         "lasts_s": "duration_s",
@@ -84,17 +98,15 @@ _RESPONSES: Mapping[str, Mapping[str, str | _Value]] = {
     },
 }
 METRIC_LABELS = {"members": {"standing": "membership"}}  # old -> new, by metric
-_REQUESTS = {"ResolveParked": {"verdict": "action"}}
-# Endpoints that change the cluster record once returned it in this field.
-_RECORD = ("ClusterRecord", "cluster")
+_REQUESTS = {requests.ResolveParked: {"verdict": "action"}}
 
 
 def encode(response: object) -> bytes:
     """Encode a response as JSON, with its old fields."""
     found = _with_old_fields(response)
-    kind, name = _RECORD
-    if type(response).__name__ == kind:
-        found[name] = dict(found)
+    if type(response) is status.ClusterRecord:
+        # Endpoints that change the cluster record once returned it in a field.
+        found["cluster"] = dict(found)
     return msgspec.json.encode(found)
 
 
@@ -111,7 +123,7 @@ def _with_old_fields(value: Any) -> Any:
 def _old_fields(kind: type) -> Mapping[str, str | _Value]:
     found = dict[str, str | _Value]()
     for one in kind.__mro__:
-        found |= _RESPONSES.get(one.__name__, {})
+        found |= _RESPONSES.get(one, {})
     return found
 
 
@@ -119,7 +131,7 @@ def rename_parameters(kind: Any, given: Any) -> Any:
     """Give the parameters of a request their names of today."""
     if not isinstance(given, dict):
         return given
-    for old, new in _REQUESTS.get(kind.__name__, {}).items():
+    for old, new in _REQUESTS.get(kind, {}).items():
         if old in given:
             given.setdefault(new, given.pop(old))
     if "strategy" in kind.__struct_fields__:  # its options were parameters
@@ -131,5 +143,6 @@ def rename_parameters(kind: Any, given: Any) -> Any:
 
 def old_headers(response: object) -> Mapping[str, str]:
     """Return headers that only older releases document."""
-    is_acting = type(response).__name__ == "Acting"
-    return {"Peerupgrade-Revision": str(response.revision)} if is_acting else {}  # type: ignore[attr-defined]
+    if isinstance(response, status.Acting):
+        return {"Peerupgrade-Revision": str(response.revision)}
+    return {}

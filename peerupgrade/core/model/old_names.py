@@ -1,0 +1,52 @@
+"""Base classes that keep what older releases offered on values of the core.
+
+They belong to `compat` by their subject, but the core may not import that package.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from functools import cache
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+from msgspec import NODEFAULT, Struct
+
+
+class _DataclassFields:
+    """Describes the fields of a struct as a dataclass does, when somebody first asks."""
+
+    def __get__(self, instance: object, kind: type[Struct]) -> Any:
+        return _dataclass_fields(kind)
+
+
+@cache
+def _dataclass_fields(kind: type[Struct]) -> dict[str, dataclasses.Field[Any]]:
+    fields: list[Any] = [
+        (field.name, field.type) + (() if field.default is NODEFAULT else (field.default,))
+        for field in msgspec.structs.fields(kind)
+    ]
+    twin = dataclasses.make_dataclass(kind.__name__, fields)
+    return {field.name: field for field in dataclasses.fields(twin)}
+
+
+class FormerDataclass(Struct, frozen=True):
+    """A struct that was released as a dataclass; `dataclasses.replace` and `asdict` still work."""
+
+    __dataclass_fields__ = _DataclassFields()
+
+
+class OldNodeStatus(FormerDataclass, frozen=True):
+    """Attributes that only older releases of `NodeStatus` document."""
+
+    master_silent_s = property(attrgetter("since_heartbeat_s"))
+    store_silent_s = property(attrgetter("store_unreachable_s"))
+
+
+class OldClusterRecord(Struct, frozen=True):
+    """Attributes that only older releases of `ClusterRecord` document."""
+
+    raising = property(attrgetter("is_raising"))
+    settled = property(attrgetter("is_settled"))
+    before = property(attrgetter("prepared"))

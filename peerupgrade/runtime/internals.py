@@ -1,0 +1,125 @@
+"""What the other parts of this package may do with a node, beyond what its program may do.
+
+The public methods of `Node` are for the author of a program. The agent, the visitor of the command
+line and the deprecated methods need more: they feed inputs to the core, and change the node's
+role. They all do so through `Internals`, and use no other private attribute of the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.messages.inputs import Input, InstalledChanged
+from peerupgrade.core.model.events import EventName
+from peerupgrade.core.node import NodeCore
+from peerupgrade.runtime.conditions import NodeConditions
+from peerupgrade.runtime.driver import Driver, Ports
+from peerupgrade.runtime.event_log import Events
+from peerupgrade.runtime.operations import Operations
+from peerupgrade.runtime.program.application import Application
+from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
+from peerupgrade.runtime.receivers import Notifying
+from peerupgrade.runtime.serving import Listening
+from peerupgrade.runtime.version_reader import VersionReader
+from peerupgrade.runtime.waiters import Waiters
+
+
+@dataclass(frozen=True, slots=True)
+class Started:
+    """Everything that a node has once it was started."""
+
+    process: int
+    loop: asyncio.AbstractEventLoop
+    core: NodeCore
+    ports: Ports
+    driver: Driver
+    waiters: Waiters
+    conditions: NodeConditions
+    operations: Operations
+
+
+@dataclass(slots=True)
+class Role:
+    """How a node differs from one that is embedded in its program. It is read at each start.
+
+    The flags become the fields of `NodeConfig` with the same names, and are explained there.
+
+    Attributes:
+        supervision: How the health of a program that the node's agent runs is judged.
+        receivers: Who is sent notifications.
+        read_store: Reads the URL of the store again, in case its password has changed.
+    """
+
+    joins: bool = True
+    has_own_program: bool = True
+    continues: bool = False
+    takes_over: bool = False
+    has_lasting_switches: bool = False
+    supervision: Supervision | None = None
+    receivers: tuple[Notifying, ...] = ()
+    read_store: Callable[[], str] | None = None
+
+
+class Internals:
+    """The interface of one node for the rest of this package.
+
+    Attributes:
+        application: The callbacks, hooks and collections that are registered with the node.
+        served: The node's HTTP server; None until it listens.
+        after_start: Functions that are called at the end of each start.
+        after_input: Functions that are called whenever the state of the node may have changed.
+    """
+
+    def __init__(
+        self,
+        application: Application,
+        versions: VersionReader,
+        events: Events,
+        started: Callable[[], Started],
+    ) -> None:
+        self.application = application
+        self.versions = versions
+        self.role = Role()
+        self.served: Listening | None = None
+        self.after_start: list[Callable[[], None]] = []
+        self.after_input: list[Callable[[], None]] = []
+        self._events = events
+        self._started = started
+
+    @property
+    def started(self) -> Started:
+        """The running parts of the node.
+
+        Raises:
+            UnavailableError: The node was not started in this process.
+        """
+        return self._started()
+
+    @property
+    def membership(self) -> Membership:
+        """What the started node knows about itself and its cluster."""
+        return self.started.core.membership
+
+    def feed(self, event: Input) -> None:
+        """Give the core of the started node one input, and perform the effects."""
+        self.started.driver.feed(event)
+
+    def publish(self, event: EventName, detail: str) -> None:
+        """Add an event to the log and to the event stream."""
+        self._events.publish(event, detail, self.membership.record)
+
+    async def wait_until(self, reached: Callable[[], bool]) -> None:
+        """Wait for a condition, which is tested again after each input of the started node."""
+        await self.started.waiters.until(reached)
+
+    def read_installed_with(self, read: ReadInstalled) -> None:
+        """Set the function that reads the installed and the lowest supported version."""
+
+        async def read_versions() -> InstalledChanged:
+            return self.versions.installed(*await read())
+
+        self.application.turns.read_with(read_versions)
