@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 
+from peerupgrade.core.membership.health import STEADY_S
 from peerupgrade.core.model.service import is_drained
 from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
@@ -106,10 +107,13 @@ def shrink_seed(seed: int, nodes: int) -> SeedResult:
 def _converge(world: World) -> str:
     """Upgrade every node to the newest version, and return why that does not complete.
 
-    The time for it begins again with each trap that is sprung, because that is another fault.
+    The time for it begins again with each trap that is sprung, because that is another fault. It is
+    extended once if a program has crashed: to count as healthy again, that program must run twice
+    as long as it did before the crash, which can take up to twice `STEADY_S`.
     """
     _end_faults(world)
     deadline_s, sprung = world.agenda.now_s + HEAL_S, world.sprung.total()
+    extension_s = 2 * STEADY_S
     next_help_s = world.agenda.now_s + _ALONE_S
     while world.agenda.now_s < deadline_s:
         until_s = min(next_help_s, deadline_s)
@@ -121,6 +125,8 @@ def _converge(world: World) -> str:
         next_help_s += _HELP_EVERY_S
         if world.sprung.total() > sprung:
             deadline_s, sprung = world.agenda.now_s + HEAL_S, world.sprung.total()
+        if world.agenda.now_s >= deadline_s and _has_crashed_program(world):
+            deadline_s, extension_s = deadline_s + extension_s, 0.0
     for machine in world.machines.values():
         membership = machine.node.membership if machine.node else None
         where = f"{membership.state} ({membership.reason})" if membership else "down"
@@ -129,6 +135,11 @@ def _converge(world: World) -> str:
     awaited = ", ".join(sorted({str(blocker.code) for blocker in blockers})) or "nothing named"
     reasons = "; ".join(blocker.evidence for blocker in blockers)
     return f"L1, waiting for {awaited}: not converged after {HEAL_S:.0f} s. {reasons}".rstrip()
+
+
+def _has_crashed_program(world: World) -> bool:
+    nodes = [machine.node for machine in world.machines.values() if machine.node is not None]
+    return any(node.prober.exits for node in nodes)
 
 
 def _end_faults(world: World) -> None:

@@ -97,6 +97,7 @@ def test_seeds_that_once_failed(seed, what):
         (43002688, "operators installed by hand again and again, and never read the refusal"),
         (49000223, "a slot that no replica had confirmed was judged when its owner asked again"),
         (49100109, "a node with a lease was cut off while a copy of its machine started"),
+        (49104155, "a program that crashed after 48 s needed longer to be healthy than a run had"),
         (43000611, "a node wakes up with a slot that was wiped from a store with a replica"),
     ],
 )
