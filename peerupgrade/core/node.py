@@ -163,7 +163,7 @@ class NodeCore:
             self._condition_changes = self.gossip.condition_changes
             effects += self.master.reachability_changed(now)
         durable = True
-        if type(event) is StoreReplied and isinstance(event.reply, Claimed):
+        if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
             durable = event.reply.durable
         effects += self._reconcile_mastership(now, durable)
         if self.node_upgrade.running is None:  # R34
@@ -175,8 +175,7 @@ class NodeCore:
             record = self.membership.persisted_state.record
             due = self.membership.origin if self.converter.is_due(record) else None
             effects += self.converter.reconcile(now, due, record)
-        # All nodes switch at once. Gossip learns of it with the next input, usually `Drained`.
-        if self.gossip is not None and type(event) is not Switched:
+        if self.gossip is not None:
             effects += self._reconcile_gossip(now, self.gossip)
         return effects
 

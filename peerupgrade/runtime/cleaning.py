@@ -19,7 +19,7 @@ _TEXTS = ("error", "note", "how")
 
 def without_secrets(event: Input) -> Input:
     """Mask the secrets in an input; whatever the core stores or reports passes here first."""
-    if type(event) is StoreReplied:
+    if isinstance(event, StoreReplied):
         reply = event.reply
         if isinstance(reply, Failed):
             return replace(event, reply=replace(reply, reason=masked(reply.reason)))

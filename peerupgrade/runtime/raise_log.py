@@ -40,13 +40,13 @@ class RaiseLog:
 
     def receive(self, now_s: float, message: Broadcast) -> None:
         """Learn from what the store broadcasts."""
-        if type(message) is RecordChanged:
+        if isinstance(message, RecordChanged):
             completed = self._watch.record_changed(now_s, message.record)
             if completed is not None:
                 self._spawn(self._keep(message.record.revision, completed))
-        elif type(message) is FloorAcknowledged:
+        elif isinstance(message, FloorAcknowledged):
             self._watch.floor_acknowledged(now_s, message.id, message.floor_revision)
-        elif type(message) is MemberChanged and message.member is not None:
+        elif isinstance(message, MemberChanged) and message.member is not None:
             self._watch.member_changed(now_s, message.member)
 
     async def _keep(self, revision: int, timeline: RaiseTimeline) -> None:

@@ -11,15 +11,12 @@ from __future__ import annotations
 import re
 import struct
 import zlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache, lru_cache, partial
-from itertools import compress
-from operator import is_not
-from typing import Any, TypeVar, cast, get_args, get_type_hints
+from typing import Any, TypeVar, get_args, get_type_hints
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import astuple
 
 from peerupgrade.core.messages import broadcasts
 from peerupgrade.core.messages.effects import PersistedState
@@ -39,7 +36,7 @@ _NESTED = (ClusterRecord, Member)
 _BY_TEXT: Mapping[type, Callable[[str], object]] = {
     int: int,
     bool: "1".__eq__,
-    MembershipState: cache(MembershipState),
+    MembershipState: MembershipState,
 }
 _VERSION, _KEY = re.compile(VERSION_CHARACTERS), re.compile("[0-9]+")
 _DECODER = msgspec.json.Decoder(_Fields)
@@ -54,7 +51,7 @@ _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
 }
 
 
-class RecordChange(Struct, frozen=True, dict=True):
+class RecordChange(Struct, frozen=True):
     """Message about a commit.
 
     Attributes:
@@ -74,9 +71,6 @@ _PLAIN_BROADCASTS: Mapping[str, type[RecordChange | broadcasts.FloorAcknowledged
     "record_change": RecordChange,
     "floor_acknowledged": broadcasts.FloorAcknowledged,
 }
-_FLOOR_ACKNOWLEDGED = (
-    b'{"id":%b,"incarnation":"%d","epoch":"%d","floor_revision":"%d","kind":"floor_acknowledged"}'
-)
 
 
 # --- values as maps of strings --------------------------------------------------------------------
@@ -93,13 +87,7 @@ def record_from_fields(fields: Mapping[str, str]) -> ClusterRecord:
     Raises:
         DataError: a field cannot be read, or one without a default is missing.
     """
-    return _read_record(tuple(one for one in fields.items() if not one[0].startswith("_")))
-
-
-@lru_cache(maxsize=8)
-def _read_record(fields: tuple[tuple[str, str], ...]) -> ClusterRecord:
-    """Read a record once for all nodes of a process."""
-    return _from_fields(ClusterRecord, dict(fields))
+    return _from_fields(ClusterRecord, fields)
 
 
 def member_to_fields(member: Member) -> dict[str, str]:
@@ -148,12 +136,8 @@ def request_to_fields(request: Request) -> _Fields:
     return _to_fields(request)
 
 
-@lru_cache(maxsize=32)
 def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChange | None:
-    """Read a message from a channel; None if it is unknown or invalid.
-
-    Nodes of one process share what they have read.
-    """
+    """Read a message from a channel; None if it is unknown or invalid."""
     try:
         fields = _DECODER.decode(text)
         name = str(fields.get("kind"))
@@ -167,8 +151,7 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
     """Convert a message that a member sends itself; scripts write the others."""
-    numbers = (message.incarnation, message.epoch, message.floor_revision)
-    return _FLOOR_ACKNOWLEDGED % (msgspec.json.encode(message.id), *numbers)
+    return msgspec.json.encode({**_flat(message), "kind": "floor_acknowledged"})
 
 
 def _flat(value: object) -> dict[str, str]:
@@ -176,68 +159,38 @@ def _flat(value: object) -> dict[str, str]:
     return {name: text for name, text in fields.items() if isinstance(text, str)}
 
 
-class _RecordWriter:
-    """Converts only the fields in which a record differs from the last one: a raise waits for it.
-
-    They must be the same objects: versions are equal to other spellings of themselves.
-    """
-
-    def __init__(self) -> None:
-        self._last: tuple[ClusterRecord | None, Any] = (None, {})
-
-    def __call__(self, record: ClusterRecord) -> dict[str, str]:
-        known, fields = self._last
-        if known is not record:
-            names: Iterable[str] = record.__struct_fields__
-            if known is not None:
-                names = compress(names, map(is_not, astuple(record), astuple(known)))
-            fields = fields | _to_fields(record, names)
-            self._last = (record, fields)
-        return cast("dict[str, str]", fields)
-
-
-def _to_fields(value: object, names: Iterable[str] | None = None) -> _Fields:
+def _to_fields(value: object) -> _Fields:
     fields: _Fields = {}
     kind: type = type(value)
-    key_names = _key_names(kind)
-    for name in key_names if names is None else names:
+    for name, key_name in _key_names(kind).items():
         item = getattr(value, name)
-        if key_name := key_names[name]:
+        if key_name:
             fields[name] = item.text if item else ""
             fields[key_name] = item.key if item else ""
         else:
-            kind = type(item)
-            fields[name] = (_WRITERS.get(kind) or _writer(kind))(item)
+            fields[name] = _to_field(item)
     return fields
 
 
-def _writer(kind: type) -> Callable[[Any], str | dict[str, str]]:
-    """Return the function that converts values of another type."""
-    if issubclass(kind, str):
-        write: Callable[[Any], str] = _clean
-    elif issubclass(kind, int):
-        write = str
-    else:
-        write = _to_json
-    _WRITERS[kind] = write
-    return write
+def _to_field(item: object) -> str | dict[str, str]:
+    match item:
+        case None | False:
+            return ""
+        case True:
+            return "1"
+        case str():
+            return _clean(item)
+        case int():
+            return str(item)
+        case ClusterRecord() | Member():
+            return _flat(item)
+        case _:
+            return msgspec.json.encode(item).decode()
 
 
 def _clean(text: str) -> str:
     """Return valid UTF-8, which the store needs; file names may contain lone surrogates."""
     return str(text) if text.isascii() else text.encode("utf-8", "replace").decode()
-
-
-def _to_json(item: object) -> str:
-    return msgspec.json.encode(item).decode()
-
-
-_WRITERS: dict[type, Callable[[Any], str | dict[str, str]]] = {
-    type(None): lambda _: "",
-    bool: lambda item: "1" if item else "",
-    ClusterRecord: _RecordWriter(),
-    Member: _flat,
-}
 
 
 @cache
@@ -309,10 +262,10 @@ def _reader_of(kind: Any) -> Callable[[Any], object]:
 def _read_nested(kind: type, fields: Any) -> object:
     if not isinstance(fields, Mapping):
         raise ValueError(f"{fields!r:.200} is not a map")  # noqa: TRY004 - wrong data, not a wrong argument
-    return record_from_fields(fields) if kind is ClusterRecord else _from_fields(kind, fields)
+    return _from_fields(kind, fields)
 
 
-@lru_cache(maxsize=64)  # all members have the same few
+@lru_cache(maxsize=64)  # a master reads the same few versions from thousands of members
 def _read_version(text: Any, key: Any) -> Version:
     """Read a version; gossip omits the keys of PEP 440 versions, which follow from the text."""
     if not key:

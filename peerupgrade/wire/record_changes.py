@@ -21,7 +21,7 @@ from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Store
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.errors import DataError
-from peerupgrade.wire.fields import RecordChange, read_values
+from peerupgrade.wire.fields import RecordChange, broadcast_from_text, read_values
 
 _TURNS = ("turns", "preparing")
 
@@ -80,37 +80,33 @@ def _turns_change(before: tuple[Turn, ...], after: tuple[Turn, ...]) -> _Turns:
 # --- receiving ------------------------------------------------------------------------------------
 
 
-class _Receiver:
-    """Applies a change once for all nodes of a process, which share the messages that they read."""
+def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
+    """Read a message from a channel, for a node that has the record `known`.
 
-    def __init__(self) -> None:
-        self._newest: tuple[ClusterRecord | None, str] = (None, "")  # with its mark
-
-    def __call__(self, change: RecordChange, known: ClusterRecord | None) -> Broadcast:
-        """Return the message of a change for a node that knows a record."""
-        if known is None:
-            return StoreUnverified()
-        kept: dict[str, tuple[ClusterRecord, RecordChanged]] = change.__dict__
-        before, message = kept.get("applied", (None, None))
-        if message is not None and before is known:
-            return message
-        newest, mark = self._newest
-        if newest is not known:
-            mark = sha1(mark_of(known).encode(), usedforsecurity=False).hexdigest()
-        if mark == change.after:
-            return RecordChanged(known)
-        if mark != change.before:
-            return StoreUnverified()
-        if message is None:
-            try:
-                message = RecordChanged(_applied(change, known))
-            except (DataError, msgspec.MsgspecError):
-                return StoreUnverified()
-            kept["applied"], self._newest = (known, message), (message.record, change.after)
-        return message
+    Returns:
+        The message, or None if it is unknown or invalid.
+    """
+    message = broadcast_from_text(text)
+    return with_known(message, known) if isinstance(message, RecordChange) else message
 
 
-with_known = _Receiver()
+def with_known(change: RecordChange, known: ClusterRecord | None) -> Broadcast:
+    """Apply a change to the record that a node has, and return the message with the new record.
+
+    If the change does not fit that record, the result is `StoreUnverified`, which makes the node
+    read the store.
+    """
+    if known is None:
+        return StoreUnverified()
+    mark = sha1(mark_of(known).encode(), usedforsecurity=False).hexdigest()
+    if mark == change.after:  # the node already has the new record from a reply
+        return RecordChanged(known)
+    if mark != change.before:
+        return StoreUnverified()
+    try:
+        return RecordChanged(_applied(change, known))
+    except (DataError, msgspec.MsgspecError):
+        return StoreUnverified()
 
 
 def _applied(change: RecordChange, known: ClusterRecord) -> ClusterRecord:

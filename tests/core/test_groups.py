@@ -103,3 +103,18 @@ def test_few_and_many_names_come_in_natural_order():
     snapshot = view(*map(member, reversed(names)))
     assert groups.in_order(snapshot, {"n10", "n9"}) == ["n9", "n10"]
     assert groups.in_order(snapshot, set(names[5:])) == names[5:]
+
+
+@settings(max_examples=150, deadline=None)
+@given(st.lists(st.one_of(MEMBERS, MEMBERS, NAMES), min_size=5, max_size=20))
+def test_the_first_group_has_the_version_that_a_plain_min_finds(changes):
+    snapshot = view()
+    for change in changes:
+        snapshot = changed(snapshot, change)
+        members = snapshot.members.values()
+        by_installed = groups.by_installed(snapshot)
+        lowest = by_installed[0][0] if by_installed else None
+        assert lowest == min((one.installed for one in members), default=None)
+        assert {name: str(version) for version, names in by_installed for name in names} == {
+            one.id: str(one.installed) for one in members
+        }

@@ -1,7 +1,6 @@
 """What a commit changes in the record is enough for a node that has the record before."""
 
 from hashlib import sha1
-from itertools import pairwise
 
 import pytest
 
@@ -55,13 +54,6 @@ def test_a_turn_costs_the_same_however_many_nodes_are_down(commits):
         if old.rollout and new.rollout and len(new.rollout.turns) > len(old.rollout.turns)
     )
     assert size < 1000
-
-
-def test_nodes_of_one_process_share_a_record_however_far_some_are_behind():
-    records = [ClusterRecord("a", revision=one) for one in range(40)]
-    changes = [change_of(*pair) for pair in pairwise(records)]
-    first = [with_known(change, known) for change, known in zip(changes, records, strict=False)]
-    assert with_known(changes[0], ClusterRecord("a")) is first[0]
 
 
 def test_a_node_that_has_missed_a_commit_reads_the_store():

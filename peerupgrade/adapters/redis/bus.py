@@ -22,8 +22,7 @@ from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subsc
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.wire import RecordChange, broadcast_from_text
-from peerupgrade.wire.record_changes import with_known
+from peerupgrade.wire.record_changes import read_broadcast
 
 _log = logging.getLogger(__name__)
 
@@ -44,6 +43,7 @@ class RedisBus:
 
     Attributes:
         failure: why the record's channel is not subscribed now; None if it is.
+        read: Decodes a message. The benchmark of rollouts replaces it with a cached function.
     """
 
     def __init__(
@@ -62,6 +62,7 @@ class RedisBus:
         self._ping_s = ping_s
         self._known, self._heard = known, heard
         self.failure: Failed | None = None
+        self.read = read_broadcast
         self._failed_at_s = 0.0  # by the clock of the event loop
 
     @property
@@ -104,9 +105,7 @@ class RedisBus:
         """Receive messages until the connection is lost."""
 
         def receive_text(text: str) -> None:
-            message = broadcast_from_text(text)
-            if isinstance(message, RecordChange):
-                message = with_known(message, self._known())
+            message = self.read(text, self._known())
             if isinstance(message, RecordChanged):
                 self._heard(message.record)
             if message is not None:

@@ -7,7 +7,6 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Any, TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
@@ -116,8 +115,6 @@ class Application:
 
 
 _PATIENCE_S, _REPEAT_S = 3.0, 60.0
-# A node confirms a switch this much later: other nodes on its machine need the processor to switch.
-_CONFIRM_S = 0.005
 _CHANGE_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
 
 
@@ -143,7 +140,6 @@ class ApplicationRunner:
         self._feed = feed
         self._spawn = spawn
         self._switching = asyncio.Lock()
-        self._had_version = False  # before its last switch; else the node starts, or returns, alone
         self._running_hooks = asyncio.Lock()
         self._hooks: asyncio.Task[None] | None = None
         self._hooks_failed: HooksFailed | None = None
@@ -156,9 +152,7 @@ class ApplicationRunner:
             case Switch():
                 self._spawn(self._switch(effect))
             case Drain(behaviour, attempt) if self._application.guards.are_drained(behaviour):
-                loop = asyncio.get_running_loop()
-                soon = partial(loop.call_later, _CONFIRM_S) if self._had_version else loop.call_soon
-                soon(self._feed, Drained(attempt))
+                asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
             case Drain(behaviour, attempt):
                 self._spawn(self._drain(behaviour, attempt))
             case RunHooks():
@@ -190,7 +184,6 @@ class ApplicationRunner:
                 self._feed(SwitchFailed(effect.attempt, _one_line(error)))
             else:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
-                self._had_version = effect.previous is not None
                 self._feed(Switched(effect.attempt))
 
     async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
