@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import importlib.util
 import json
 import sys
 import time
@@ -33,6 +34,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     if given.name is None:
         _list(known)
         return 0
+    if importlib.util.find_spec("matplotlib") is None:  # better now than after the measurement
+        parser.error("matplotlib is not installed; ./scripts/benchmark installs what is needed")
     options = Options(given.scale, given.nodes, given.trials, given.processes, given.store)
     name = f"{given.name}_without_store" if given.without_store else given.name
     if name != "all" and name not in known:
@@ -48,7 +51,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     out: Path = given.out or Path("benchmark-results", time.strftime("%Y%m%d-%H%M%S"), name)
     folders = [out / one.name if given.name == "all" else out for one in chosen]
     missed = [
-        _measure(one, options, folder, given.json)
+        _measure(one, options, folder, as_json=given.json, check=given.check)
         for one, folder in zip(chosen, folders, strict=True)
     ]
     return 1 if given.check and sum(missed) else 0
@@ -101,21 +104,29 @@ def _list(known: dict[str, Benchmark]) -> None:
             print(f"{'':<28}  goal: {goal}")
 
 
-def _measure(benchmark: Benchmark, options: Options, folder: Path, as_json: bool) -> int:
+def _measure(
+    benchmark: Benchmark, options: Options, folder: Path, *, as_json: bool, check: bool
+) -> int:
     """Run a benchmark; return the number of missed goals."""
     run = Run(options)
     figures = asyncio.run(_run(benchmark, run))
-    keep(benchmark, figures, run.samples, folder)
+    pictures = keep(benchmark, figures, run.samples, folder)
     missed = [goal for goal in benchmark.goals if not goal.met(figures)]
     if as_json:
         goals = {str(goal): goal not in missed for goal in benchmark.goals}
         print(json.dumps({"benchmark": benchmark.name, "figures": figures, "goals": goals}))
         return len(missed)
-    for name, value in figures.items():
-        print(f"{name:<52}{value:>14,.3f}")
-    for goal in benchmark.goals:
-        print(f"{goal.verdict(figures):<11}{goal}")
-    print(f"results are in {folder}")
+    if benchmark.summarize is not None:
+        print("", *benchmark.summarize(figures, run.samples), "", sep="\n")
+    else:
+        for name, value in figures.items():
+            print(f"{name:<52}{value:>14,.3f}")
+    if benchmark.summarize is None or check:
+        for goal in benchmark.goals:
+            print(f"{goal.verdict(figures):<11}{goal}")
+    print(f"All results are in {folder / 'figures.json'}")
+    if pictures:
+        print(f"A plot is in {pictures[0]}")
     return len(missed)
 
 

@@ -8,6 +8,7 @@ A benchmark is a module of this package with
     GOALS   limits for figures
     run     `async def run(run: Run) -> Figures`
     draw    `def draw(figures, samples) -> Mapping[str, Figure]`, optional: pictures by name
+    summarize   `def summarize(figures, samples) -> Iterable[str]`, optional: lines for people
 
 Samples that are passed to `Run.note` are saved, and drawn by `pictures.default` without `draw`.
 """
@@ -15,7 +16,7 @@ Samples that are passed to `Run.note` are saved, and drawn by `pictures.default`
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import import_module
 from pkgutil import iter_modules
@@ -115,11 +116,13 @@ class Run:
         return self.options.processes or default
 
     def each(self, count: int, what: str) -> Iterator[int]:
-        """Iterate over the numbers from 0, with a progress bar."""
+        """Iterate over the numbers from 0, with a progress bar, or a line if that is no terminal."""
         console = Console(stderr=True)
-        yield from track(
-            range(count), what, console=console, transient=True, disable=not console.is_terminal
-        )
+        if console.is_terminal:
+            yield from track(range(count), what, console=console, transient=True)
+        else:
+            note(f"{what}: {count} times")
+            yield from range(count)
 
     def note(self, name: str, samples: Sequence[float], unit: str = "ms") -> Figures:
         """Save samples; return their median, 99th percentile and maximum as figures.
@@ -147,6 +150,7 @@ class Benchmark:
     draw: Callable[[Figures, Mapping[str, Sequence[float]]], Mapping[str, Figure]] | None = None
     lasts: str = ""
     takes: Sequence[str] = ()
+    summarize: Callable[[Figures, Mapping[str, Sequence[float]]], Iterable[str]] | None = None
 
     def unused(self, options: Options) -> list[str]:
         """List the given options that the benchmark does not support."""
@@ -168,6 +172,7 @@ def benchmarks() -> dict[str, Benchmark]:
             getattr(module, "draw", None),
             module.LASTS,
             module.TAKES,
+            getattr(module, "summarize", None),
         )
         for name, module in modules.items()
         if hasattr(module, "ABOUT")

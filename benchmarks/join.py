@@ -1,7 +1,8 @@
 """Time until many nodes that join together are all admitted, and the load on the store.
 
 They join a cluster with one node, which is the master. For comparison, a loop calls the same
-scripts for as many members, one after the other on one connection.
+scripts for as many members, one after the other on one connection. There is no goal: a real
+node also connects, subscribes and saves its state, which the loop does not.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from msgspec.structs import replace
 from redis.asyncio import Redis
 
 from benchmarks.crowd import gathered
-from benchmarks.frame import Figures, Goal, Run, percentile
+from benchmarks.frame import Figures, Run, percentile
 from benchmarks.rest import commands
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
@@ -30,7 +31,7 @@ from peerupgrade.loadtest.crowd import PROCESSES, Crowd, StorePlace, begin, stor
 ABOUT = "many nodes join together, compared to a loop that calls the same scripts"
 LASTS = "about 2 min"
 TAKES = ("nodes", "trials", "processes", "store")
-GOALS = (Goal("join_1000_of_bare_loop", at_most=2.0),)
+GOALS = ()
 _NODES = (10, 100, 1_000)
 _TRIALS = 3
 _VERSION = parse_version("1.0")

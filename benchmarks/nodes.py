@@ -24,6 +24,7 @@ from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged
 from peerupgrade.core.messages.replies import Done, Reply
 from peerupgrade.core.messages.requests import Commit, Request
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
@@ -33,6 +34,7 @@ from peerupgrade.runtime.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings
+from peerupgrade.wire.record_changes import mark_of, read_broadcast
 
 
 @dataclass(slots=True)
@@ -97,6 +99,24 @@ def ended_file(pid: int) -> Path:
     return Path(tempfile.gettempdir(), f"peerupgrade-bench-ended-{pid}")
 
 
+_READ: dict[tuple[str, str], Broadcast | None] = {}
+_READ_MAX = 64
+
+
+def _read_once(text: str, known: ClusterRecord | None) -> Broadcast | None:
+    """Decode a broadcast once for all nodes of this process.
+
+    In a rollout, every node receives several commits for every other node. Real nodes decode them
+    on their own machines; here a thousand nodes would do so one after the other on one processor.
+    """
+    key = (text, mark_of(known) if known is not None else "")
+    if key not in _READ:
+        if len(_READ) >= _READ_MAX:
+            del _READ[next(iter(_READ))]
+        _READ[key] = read_broadcast(text, known)
+    return _READ[key]
+
+
 STEPS = ("drain", "install", "verify", "undrain")
 
 
@@ -105,7 +125,10 @@ def _installing(settings: Settings, *, commands: bool, install_s: float) -> Agen
 
     Its steps are commands that do nothing, or only the installation, which takes `install_s`.
     """
-    node, installed = AgentNode(settings, connect=_faulty), settings.installed
+    node, installed = (
+        AgentNode(settings, connect=partial(noted, read=_read_once)),
+        settings.installed,
+    )
 
     async def read() -> tuple[str, str]:
         return installed, settings.lowest_supported

@@ -20,8 +20,8 @@ _NOTABLE = 0.05  # smaller changes of the median are ignored
 # --- saving ---------------------------------------------------------------------------------------
 
 
-def keep(benchmark: Benchmark, figures: Figures, samples: Samples, folder: Path) -> None:
-    """Save figures and samples as JSON, a table and pictures."""
+def keep(benchmark: Benchmark, figures: Figures, samples: Samples, folder: Path) -> list[Path]:
+    """Save figures and samples as JSON, a table and pictures; return the pictures' paths."""
     folder.mkdir(parents=True, exist_ok=True)
     goals = {str(goal): goal.verdict(figures) for goal in benchmark.goals}
     saved = {"benchmark": benchmark.name, "figures": dict(figures), "goals": goals}
@@ -31,6 +31,7 @@ def keep(benchmark: Benchmark, figures: Figures, samples: Samples, folder: Path)
     drawn = benchmark.draw(figures, samples) if benchmark.draw else pictures.default(samples)
     for name, picture in drawn.items():
         picture.savefig(folder / f"{name}.png")
+    return [folder / f"{name}.png" for name in drawn]
 
 
 def _table(benchmark: Benchmark, figures: Figures) -> str:

@@ -11,33 +11,26 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 from benchmarks.peers import end, free_port, next_line
-from peerupgrade.loadtest.crowd import memory
+from peerupgrade.loadtest.crowd import parent_directory
 from tests.support import programs
 
 _START_S = 30.0
 _POLL_S = 0.02
-_RISE_S = 60.0
-_OLDER, _NEWER = "etcd-3.3", "etcd-3.4"
+_FROM_CONDA = "etcd-3.4"
 
 
 def missing() -> str:
     """Return what is missing and how to install it; "" if nothing is."""
-    if _installed() is None:
-        return "etcd is not installed: apt install etcd-server"
+    if _installed() is None and programs.missing(_FROM_CONDA):
+        return "etcd is not installed: apt install etcd-server, or install micromamba"
     if importlib.util.find_spec("aetcd") is None:
-        return "etcd's Python client is not installed: pip install --group peers"
+        return "etcd's Python client is not installed: run scripts/benchmark"
     return ""
-
-
-def missing_upgrade() -> str:
-    """Return what is missing for an upgrade of etcd from one release to the next."""
-    return missing() or programs.missing(_OLDER) or programs.missing(_NEWER)
 
 
 def _installed() -> str | None:
@@ -45,38 +38,24 @@ def _installed() -> str | None:
 
 
 class EtcdServer:
-    """A member of an etcd cluster."""
+    """An etcd cluster with a single member."""
 
-    def __init__(self, name: str, folder: Path) -> None:
-        self.name, self._folder = name, folder
-        self.port, self.peer_port = free_port(), free_port()
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.port = free_port()
         self.process: asyncio.subprocess.Process
 
-    async def start(self, members: Sequence[EtcdServer], program: str | None = None) -> None:
-        """Start the process; `members` are all members of its cluster."""
-        here = "http://127.0.0.1"
-        cluster = ",".join(f"{one.name}={here}:{one.peer_port}" for one in members)
+    async def start(self) -> None:
+        """Start the installed etcd, or else the one from conda-forge."""
+        program = _installed() or await asyncio.to_thread(programs.program, _FROM_CONDA)
+        clients, peers = (f"http://127.0.0.1:{port}" for port in (self.port, free_port()))
         self.process = await asyncio.create_subprocess_exec(
-            program or _installed() or "etcd", "--name", self.name,
-            "--data-dir", str(self._folder / self.name),
-            "--listen-client-urls", f"{here}:{self.port}",
-            "--advertise-client-urls", f"{here}:{self.port}",
-            "--listen-peer-urls", f"{here}:{self.peer_port}",
-            "--initial-advertise-peer-urls", f"{here}:{self.peer_port}",
-            "--initial-cluster", cluster, "--initial-cluster-state", "new",
+            program, "--name", "etcd", "--data-dir", str(self._folder / "etcd"),
+            "--listen-client-urls", clients, "--advertise-client-urls", clients,
+            "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
+            "--initial-cluster", f"etcd={peers}", "--initial-cluster-state", "new",
             stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.DEVNULL,
         )  # fmt: skip
-
-    async def end(self) -> None:
-        """Kill the process."""
-        await end(self.process)
-
-    async def lead_instead_of(self, other: EtcdServer) -> None:
-        """Take leadership from another member if it has it."""
-        here = (await asyncio.to_thread(_ask, self.port, "status", {}))["header"]["member_id"]
-        status = await asyncio.to_thread(_ask, other.port, "status", {})
-        if status["leader"] == status["header"]["member_id"]:
-            await asyncio.to_thread(_ask, other.port, "transfer-leadership", {"targetID": here})
 
     async def cluster_version(self) -> str:
         """Return the cluster version; "" if the member does not answer."""
@@ -91,64 +70,20 @@ def _cluster_version(port: int) -> str:
         return str(json.load(answer)["etcdcluster"])
 
 
-def _ask(port: int, what: str, body: dict[str, str]) -> dict[str, Any]:
-    url = f"http://127.0.0.1:{port}/v3beta/maintenance/{what}"  # 3.3 has no /v3
-    with urllib.request.urlopen(url, json.dumps(body).encode(), timeout=5) as answer:
-        found: dict[str, Any] = json.load(answer)
-        return found
-
-
 @asynccontextmanager
-async def etcd_cluster(count: int, program: str | None = None) -> AsyncIterator[list[EtcdServer]]:
-    """Start the members of a cluster."""
-    async with AsyncExitStack() as stack:
-        folder = stack.enter_context(
-            tempfile.TemporaryDirectory(prefix="etcd-bench-", dir=memory())
-        )
-        members = [EtcdServer(f"e{number}", Path(folder)) for number in range(count)]
-        for member in members:
-            await member.start(members, program)
-        for member in members:  # it may have been restarted by then
-            stack.push_async_callback(member.end)
-        yield members
-
-
-@asynccontextmanager
-async def etcd() -> AsyncIterator[EtcdServer]:
+async def etcd(*, on_disk: bool = False) -> AsyncIterator[EtcdServer]:
     """Start a single server, and wait until it answers."""
-    async with etcd_cluster(1) as (server,):
-        await _until_version(server, "3.")
-        yield server
-
-
-async def _until_version(server: EtcdServer, begin: str) -> str:
-    async with asyncio.timeout(_START_S):
-        while not (version := await server.cluster_version()).startswith(begin):
-            await asyncio.sleep(_POLL_S)
-    return version
-
-
-async def rise_of_cluster_version() -> float:
-    """Measure how long etcd takes to raise its cluster version after the last upgrade.
-
-    Three members are upgraded from one release to the next. The measurement starts when the
-    last one answers with its new version.
-    """
-    older, newer = (str(programs.program(name)) for name in (_OLDER, _NEWER))
-    async with etcd_cluster(3, older) as members:
-        old = await _until_version(members[0], "3.")
-        for member in members:
-            await members[0].lead_instead_of(
-                members[-1]
-            )  # a new leader checks the version immediately
-            await member.end()
-            await member.start(members, newer)
-            await _until_version(member, "3.")
-        began_s = time.monotonic()
-        async with asyncio.timeout(_RISE_S):
-            while await members[-1].cluster_version() == old:
-                await asyncio.sleep(_POLL_S)
-        return time.monotonic() - began_s
+    parent = parent_directory(on_disk=on_disk)
+    with tempfile.TemporaryDirectory(prefix="etcd-bench-", dir=parent) as folder:
+        server = EtcdServer(Path(folder))
+        await server.start()
+        try:
+            async with asyncio.timeout(_START_S):
+                while not (await server.cluster_version()).startswith("3."):
+                    await asyncio.sleep(_POLL_S)
+            yield server
+        finally:
+            await end(server.process)
 
 
 async def election(server: EtcdServer, ttl_s: int, key: str) -> float:

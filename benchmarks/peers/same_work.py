@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -58,7 +59,10 @@ class Member:
 
     def _save(self, version: str) -> None:
         new = self._file.with_suffix(".new")
-        new.write_text(json.dumps({"acting": version}))
+        with new.open("w") as file:
+            json.dump({"acting": version}, file)
+            file.flush()
+            os.fsync(file.fileno())  # like our nodes, it must remember the version after a crash
         new.replace(self._file)
 
 
@@ -84,8 +88,8 @@ class Members:
         self._coordinator = await self.connect(where)
         return len(names)
 
-    async def raise_all(self) -> float:
-        """Coordinate a raise until the last member has acknowledged; return when it began."""
+    async def raise_all(self) -> tuple[float, float]:
+        """Coordinate a raise; return when it began, and when the last member had confirmed."""
         coordinator = self._coordinator
         if self._replies is None:
             self._replies = await coordinator.listen(_REPLIES)
@@ -97,7 +101,7 @@ class Members:
             for step in ("prepare", "switch"):
                 await coordinator.send(_ORDERS, "coordinator", f"{step} {self._raises}")
                 await self._until_all(step)
-        return began_s
+        return began_s, time.monotonic()
 
     async def _until_all(self, step: str) -> None:
         assert self._replies is not None
@@ -128,7 +132,8 @@ async def members(
         yield made
 
 
-async def one_raise(made: Sequence[WorkerProcess]) -> float:
-    """Measure the seconds from the last upgrade until the last member has switched."""
-    began_s = await made[0].ask("raise_all")
-    return float(max(at for share in await ask_all(made, "switched") for at in share) - began_s)
+async def one_raise(made: Sequence[WorkerProcess]) -> tuple[float, float]:
+    """Measure the seconds from the last upgrade until all members have switched, and confirmed."""
+    began_s, confirmed_s = await made[0].ask("raise_all")
+    switched_s = max(at for share in await ask_all(made, "switched") for at in share)
+    return switched_s - began_s, confirmed_s - began_s

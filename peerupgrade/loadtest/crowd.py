@@ -39,18 +39,21 @@ _PINGS = 9
 _LOCK_TRIES = 20
 _TIMEOUT_S = 10.0
 _MEMORY = "/dev/shm"  # noqa: S108 - temporary directories are made in it
+_DISK = "/var/tmp"  # noqa: S108 - unlike /tmp, it is kept on a disk by convention
 
 
-def memory() -> str | None:
-    """Return a directory in memory; None if there is none.
+def parent_directory(*, on_disk: bool) -> str | None:
+    """Return where to keep the state of a test; None stands for the default temporary directory.
 
-    On a disk, all nodes of the machine would delay each other, unlike real ones.
+    Only small clusters belong on a disk. Hundreds of nodes that share one disk wait for each
+    other's writes, which the nodes of a real cluster never do.
     """
-    return _MEMORY if os.access(_MEMORY, os.W_OK) else None
+    wanted = _DISK if on_disk else _MEMORY
+    return wanted if os.access(wanted, os.W_OK) else None
 
 
 def is_in_memory(path: Path) -> bool:
-    """True if a file is in the directory that `memory` returns."""
+    """True if a file is kept in memory rather than on a disk."""
     return path.is_relative_to(_MEMORY)
 
 
@@ -176,16 +179,18 @@ class StorePlace:
 
 
 @asynccontextmanager
-async def store_place(url: str) -> AsyncIterator[StorePlace]:
+async def store_place(url: str, *, on_disk: bool = False) -> AsyncIterator[StorePlace]:
     """Use the store at a URL, or start a server that listens on TCP.
 
-    At the end, an existing store has no key of the test left.
+    At the end, an existing store has no key of the test left. The state of the nodes and of a new
+    server is kept in memory, unless `on_disk` is set.
 
     Raises:
         UnavailableError, ConfigError: the store does not answer, or refuses writes.
     """
     async with AsyncExitStack() as stack:
-        folder = tempfile.TemporaryDirectory(prefix="peerupgrade-load-", dir=memory())
+        parent = parent_directory(on_disk=on_disk)
+        folder = tempfile.TemporaryDirectory(prefix="peerupgrade-load-", dir=parent)
         home = Path(stack.enter_context(folder))
         if url:
             place = StorePlace(url, home, None)

@@ -10,23 +10,30 @@ from peerupgrade.loadtest.crowd import Crowd
 
 
 class RaiseStage(NamedTuple):
-    """A part of a raise; it ends when the last node reaches the mark."""
+    """A part of a raise; it ends when the last node reaches the mark.
+
+    Attributes:
+        by_nodes: Whether every node works in this stage, or only the store and the master.
+        after_switch: Whether the stage begins when all nodes already use the new version.
+    """
 
     name: str
     mark: str
     text: str
+    by_nodes: bool = False
+    after_switch: bool = False
 
 
 STAGES = (
     RaiseStage("store", "admitted", "the store records the last node's upgrade"),
     RaiseStage("master_sees", "saw", "the master learns of it"),
-    RaiseStage("floor", "asks for raised", "every node acknowledges the coming version"),
+    RaiseStage("floor", "asks for raised", "every node acknowledges the coming version", True),
     RaiseStage("commit", "committed raised", "the master commits the new version"),
-    RaiseStage("broadcast", "received", "every node receives it"),
-    RaiseStage("disk", "persisted", "every node saves it to disk"),
-    RaiseStage("callback", "called", "every node switches"),
-    RaiseStage("confirm", "confirmed", "every node confirms"),
-    RaiseStage("settled", "committed settled", "the master ends the raise"),
+    RaiseStage("broadcast", "received", "every node receives it", True),
+    RaiseStage("disk", "persisted", "every node saves it to disk", True),
+    RaiseStage("callback", "called", "every node switches", True),
+    RaiseStage("confirm", "confirmed", "every node confirms", True, after_switch=True),
+    RaiseStage("settled", "committed settled", "the master ends the raise", after_switch=True),
 )
 
 
@@ -39,9 +46,10 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
     """Upgrade all nodes, and measure the raise.
 
     Returns:
-        Seconds by name. `raise`: from the last report to the last callback; `broadcast`: from the
-        commit of the master to the last callback; `stage_...`: additional time of each stage;
-        `cpu` and `store_cpu`: CPU time of all nodes and of the store.
+        Seconds by name. `raise`: from the last report to the last callback; `confirmed`: from
+        the last report to the last confirmation; `broadcast`: from the commit of the master to the
+        last callback; `stage_...`: additional time of each stage; `cpu` and `store_cpu`: CPU time
+        of all nodes and of the store.
     """
     *others, last = crowd.names
     await crowd.install(others, version)
@@ -78,6 +86,7 @@ def _stages(marks: Mapping[str, Mapping[str, float]], last: str) -> dict[str, fl
     committing_s = reached_s["floor"]
     done_s = reached_s["callback"]
     found = {"raise": done_s - began_s, "broadcast": done_s - committing_s}
+    found["confirmed"] = reached_s["confirm"] - began_s
     before_s = began_s
     for stage in STAGES:
         found[f"stage_{stage.name}"] = max(0.0, reached_s[stage.name] - before_s)

@@ -6,13 +6,20 @@ import statistics
 from collections.abc import Iterator
 from html import escape
 
-from peerupgrade.loadtest.raises import STAGES
+from peerupgrade.loadtest.crowd import ALONE_MAX
+from peerupgrade.loadtest.raises import STAGES, RaiseStage
 from peerupgrade.loadtest.run import LoadTestResult
 
 _BUSY = 0.7
 _ROUND_TRIPS = 4  # of a raise: the last report, the coming version, its acknowledgement, the switch
-_WIDTH, _LEFT, _BAR, _ROW = 800, 330, 380, 28
+_WIDTH, _LEFT, _BAR, _ROW = 880, 330, 470, 28
 _NODES_COLOUR, _STORE_COLOUR, _TEXT_COLOUR = "#1f6f8b", "#d9730d", "#222"
+_AFTER_COLOUR = "#a6a6a6"
+_LEGEND = {
+    _STORE_COLOUR: "work of the store and the master",
+    _NODES_COLOUR: "work of every node",
+    _AFTER_COLOUR: "after all nodes have switched",
+}
 
 
 def findings(result: LoadTestResult) -> Iterator[str]:
@@ -22,16 +29,30 @@ def findings(result: LoadTestResult) -> Iterator[str]:
         f"{result.nodes:,} nodes have switched to a new version {_duration(took_ms)} after the last"
         f" one was upgraded (slowest of {len(result.raise_ms)}: {_duration(max(result.raise_ms))})."
     )
+    if result.confirmed_ms:
+        confirmed_ms = statistics.median(result.confirmed_ms)
+        yield f"All had confirmed their switch to the store after {_duration(confirmed_ms)}."
     yield (
-        f"The least that any program needs for this, on the same store and machine, is"
+        f"The least that any program needs for the switch, on the same store and machine, is"
         f" {_duration(limit_ms)}."
     )
+    yield _conditions(result)
     if result.nodes_max:
         yield (
             f"The store has connections and memory for about {_rounded(result.nodes_max)} nodes;"
             f" each needs up to {result.connections_per_node} connections."
         )
     yield f"To make it faster: {_advice(result)}."
+
+
+def _conditions(result: LoadTestResult) -> str:
+    """Say where the state was saved, because a write to a disk can take longer than all else."""
+    if not result.state_in_memory:
+        return "The nodes saved their state on this machine's disk, which they all share."
+    return (
+        "The nodes saved their state in memory (/dev/shm), so add the time of one disk write for"
+        f" real nodes. Up to {ALONE_MAX} nodes are measured on a disk."
+    )
 
 
 def _advice(result: LoadTestResult) -> str:
@@ -51,13 +72,15 @@ def _advice(result: LoadTestResult) -> str:
 def stage_rows(result: LoadTestResult) -> Iterator[tuple[str, str]]:
     """Yield the stages of a raise with their median times."""
     for stage in STAGES:
-        yield stage.text, _duration(result.stages_ms[stage.name])
+        text = f"after the switch: {stage.text}" if stage.after_switch else stage.text
+        yield text, _duration(result.stages_ms[stage.name])
 
 
 def picture(result: LoadTestResult) -> str:
     """Draw the stages of a raise, one below the other, as SVG."""
     whole_ms = sum(result.stages_ms.values()) or 1.0
-    height = 60 + _ROW * len(STAGES)
+    legend_y = 60 + _ROW * len(STAGES)
+    height = legend_y + _ROW
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {height}"'
         ' font-family="sans-serif" font-size="14">',
@@ -68,15 +91,26 @@ def picture(result: LoadTestResult) -> str:
     for row, stage in enumerate(STAGES):
         took_ms, y = result.stages_ms[stage.name], 48 + _ROW * row
         x, width = _LEFT + _BAR * before_ms / whole_ms, max(1.0, _BAR * took_ms / whole_ms)
-        by_master = stage.name in ("store", "master_sees", "commit", "settled")
-        colour = _STORE_COLOUR if by_master else _NODES_COLOUR
+        colour = _colour(stage)
         parts += [
             _text(12, y + 15, stage.text),
             f'<rect x="{x:.1f}" y="{y}" width="{width:.1f}" height="{_ROW - 8}" fill="{colour}"/>',
             _text(x + width + 6, y + 15, _duration(took_ms)),
         ]
         before_ms += took_ms
+    for number, (colour, meaning) in enumerate(_LEGEND.items()):
+        left = 12 + number * _WIDTH // len(_LEGEND)
+        parts += [
+            f'<rect x="{left}" y="{legend_y}" width="14" height="14" fill="{colour}"/>',
+            _text(left + 20, legend_y + 12, meaning),
+        ]
     return "\n".join([*parts, "</svg>", ""])
+
+
+def _colour(stage: RaiseStage) -> str:
+    if stage.after_switch:
+        return _AFTER_COLOUR
+    return _NODES_COLOUR if stage.by_nodes else _STORE_COLOUR
 
 
 def _text(x: float, y: float, words: str) -> str:

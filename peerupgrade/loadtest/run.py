@@ -10,7 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from peerupgrade.loadtest.crowd import StoreFacts, form, gathered, store_place
+from peerupgrade.loadtest.crowd import (
+    ALONE_MAX,
+    StoreFacts,
+    form,
+    gathered,
+    is_in_memory,
+    store_place,
+)
 from peerupgrade.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
 
 # Called with what is done now, and the completed share of the test.
@@ -36,6 +43,8 @@ class LoadTestResult:
         round_trip_ms: of a PING to the store before the test.
         connections_per_node: to the store, at most.
         nodes_max: nodes for which the store has enough connections and memory; 0: no limit.
+        confirmed_ms: From the last node's upgrade until every node had confirmed its switch.
+        state_in_memory: Whether the nodes saved their state in memory instead of on a disk.
     """
 
     nodes: int
@@ -49,6 +58,8 @@ class LoadTestResult:
     round_trip_ms: float
     connections_per_node: int
     nodes_max: int
+    confirmed_ms: Sequence[float] = ()
+    state_in_memory: bool = False
 
 
 async def run_load_test(
@@ -69,7 +80,7 @@ async def run_load_test(
     """
     raises: list[Mapping[str, float]] = []
     limits_ms: list[float] = []
-    async with store_place(store) as place:
+    async with store_place(store, on_disk=nodes <= ALONE_MAX) as place:
         before, round_trip_s = await place.facts(), await place.round_trip_s()
         wait_s = await place.no_master_s(_LOCK_TTL_S)
         if wait_s:
@@ -102,6 +113,8 @@ async def run_load_test(
         round_trip_ms=round_trip_s * 1000,
         connections_per_node=_CONNECTIONS_PER_NODE,
         nodes_max=_nodes_max(before, formed, nodes),
+        confirmed_ms=[one["confirmed"] * 1000 for one in raises],
+        state_in_memory=is_in_memory(place.home),
     )
 
 

@@ -9,6 +9,7 @@ and tells the coordinator only when all are there.
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from pathlib import Path
 from typing import Any
@@ -38,7 +39,8 @@ class _BareNode(Line):
     def __init__(self, reply: bytes, file: Path) -> None:
         super().__init__(_TIMEOUT_S, binary=True)
         self._reply = reply
-        self._file, self._new = file, file.with_suffix(".new")
+        self.file = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_DSYNC, 0o600)
+        os.write(self.file, _SWITCH)  # later writes need not change the size of the file
         self.switched_s = 0.0
 
     def received(self, reply: Any) -> None:
@@ -51,8 +53,7 @@ class _BareNode(Line):
     def _follow(self, message: bytes) -> None:
         """Save a switch, and reply."""
         if message == _SWITCH:
-            self._new.write_bytes(message)
-            self._new.replace(self._file)
+            os.pwrite(self.file, message, 0)
             self.switched_s = time.monotonic()
         self._transport.write(self._reply)
 
@@ -112,3 +113,5 @@ class BareNodes:
         """Close all connections."""
         lines = [*self._made, *([self._coordinator] if self._coordinator else [])]
         await asyncio.gather(*(line.aclose() for line in lines))
+        for node in self._made:
+            os.close(node.file)

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from peerupgrade.adapters.redis.bus import ReadBroadcast, RedisBus
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, RecordChanged
 from peerupgrade.core.messages.effects import PersistedState
@@ -132,10 +133,10 @@ class NotedBus(BusFilter):
 
     def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
         """See `BusFilter`."""
-        if type(message) is RecordChanged:
+        if isinstance(message, RecordChanged):
             record = message.record
             self._notes.mark(record.acting, "settled" if record.is_settled else "received")
-        elif type(message) is MemberChanged and message.member is not None:
+        elif isinstance(message, MemberChanged) and message.member is not None:
             self._notes.mark(message.member.installed, f"saw {message.id}")
         receive(message)
 
@@ -158,10 +159,14 @@ NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of th
 
 
 @asynccontextmanager
-async def noted(settings: Settings) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open the ports of a node, and record times in `NOTES`."""
+async def noted(
+    settings: Settings, *, read: ReadBroadcast | None = None
+) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
+    """Open the ports of a node, and record times in `NOTES`; `read` replaces `RedisBus.read`."""
     async with open_ports(settings) as (ports, links):
         notes = NOTES[settings.name]
+        if read is not None and isinstance(ports.bus, RedisBus):
+            ports.bus.read = read
         store, disk = NotedStore(ports.store, notes), NotedDisk(ports.disk, notes)
         # Threads of a process with hundreds of nodes would wait for each other.
         shares = not settings.gossip and is_in_memory(Path(settings.state_dir))

@@ -1,6 +1,7 @@
 """`load-test` with a few real nodes."""
 
 import json
+import operator
 import signal
 import subprocess
 import sys
@@ -37,6 +38,8 @@ async def test_it_measures_a_store_and_leaves_nothing_in_it(tmp_path):
         assert len(found["raise_ms"]) == len(found["limit_ms"]) == 2
         assert all(value > 0 for value in (*found["raise_ms"], *found["limit_ms"]))
         assert found["nodes_max"] > 3
+        assert all(map(operator.gt, found["confirmed_ms"], found["raise_ms"]))
+        assert not found["state_in_memory"]
         jsonschema_rs.validate(schema_of("load-test"), found)
         ET.parse(picture)
         assert client.keys() == [b"theirs"]
@@ -113,7 +116,7 @@ RESULT = {
     "nodes": 1000, "processes": 2, "formed_s": 2.0, "raise_ms": [300.0, 320.0, 900.0],
     "limit_ms": [40.0], "stages_ms": {stage.name: 30.0 for stage in report.STAGES},
     "busy_share": 0.9, "store_busy_share": 0.3, "round_trip_ms": 0.1, "connections_per_node": 2,
-    "nodes_max": 3328,
+    "nodes_max": 3328, "confirmed_ms": [400.0, 410.0, 990.0], "state_in_memory": True,
 }  # fmt: skip
 
 
@@ -128,7 +131,20 @@ RESULT = {
     ],
 )
 def test_the_findings_are_sentences_with_advice(measured, expected):
-    first, _, third, last = report.findings(LoadTestResult(**RESULT | measured))
+    first, confirmed, _, conditions, third, last = report.findings(
+        LoadTestResult(**RESULT | measured)
+    )
     assert first.startswith("1,000 nodes have switched to a new version 320 ms after")
+    assert "410 ms" in confirmed
+    assert "in memory (/dev/shm)" in conditions
     assert "about 3,300 nodes; each needs up to 2 connections" in third
     assert expected in last
+
+
+def test_the_stages_after_the_switch_are_marked_and_every_colour_is_explained():
+    result = LoadTestResult(**RESULT)
+    later = [text for text, _ in report.stage_rows(result) if text.startswith("after the switch")]
+    assert later == [f"after the switch: {stage.text}" for stage in report.STAGES[-2:]]
+    boxes = ET.fromstring(report.picture(result)).findall("{*}rect")[1:]
+    bars, legend = boxes[: len(report.STAGES)], boxes[len(report.STAGES) :]
+    assert {box.get("fill") for box in bars} == {box.get("fill") for box in legend}

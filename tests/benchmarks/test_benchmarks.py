@@ -97,6 +97,7 @@ async def test_a_foreign_store_is_left_clean(tmp_path):
 MEASURED = {
     "convergence": [
         r"raise_\d+_median_ms",
+        r"confirmed_\d+_median_ms",
         r"stage_settled_\d+_p99_ms",
         r"limit_redis_py_\d+_max_ms",
         r"raise_\d+_of_limit_two_phase",

@@ -19,8 +19,8 @@ from tests.support.environment import for_downloads
 DIRECTORY = Path(__file__).parents[2] / ".programs"
 # Name -> package with its exact version, and the program in it.
 PROGRAMS = {
+    "actionlint": ("actionlint=1.7.12", "actionlint"),
     "docker-compose": ("docker-compose=5.5.1", "docker-compose"),
-    "etcd-3.3": ("etcd=3.3.15", "etcd"),
     "etcd-3.4": ("etcd=3.4.16", "etcd"),
     "helm": ("kubernetes-helm=3.19.0", "helm"),
     "kube-apiserver": ("kubernetes-server=1.34.3", "kube-apiserver"),

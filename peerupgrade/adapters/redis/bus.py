@@ -13,6 +13,7 @@ import logging
 import random
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from typing import TypeAlias
 
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
@@ -27,6 +28,8 @@ from peerupgrade.wire.record_changes import read_broadcast
 _log = logging.getLogger(__name__)
 
 _BACKOFF_S = (0.05, 2.0)
+
+ReadBroadcast: TypeAlias = Callable[[str, ClusterRecord | None], Broadcast | None]
 
 
 class RedisBus:
@@ -62,7 +65,7 @@ class RedisBus:
         self._ping_s = ping_s
         self._known, self._heard = known, heard
         self.failure: Failed | None = None
-        self.read = read_broadcast
+        self.read: ReadBroadcast = read_broadcast
         self._failed_at_s = 0.0  # by the clock of the event loop
 
     @property
