@@ -2,6 +2,9 @@
 
 An error has its own class only if callers handle it differently. Each carries one sentence that
 says what is wrong, and in `hint` what to do about it.
+
+Older releases raised `ConfigError` for failed programs, time limits and full disks, too. The
+precise classes for these are its subclasses, so `except ConfigError` and exit codes still hold.
 """
 
 from __future__ import annotations
@@ -73,6 +76,27 @@ class VersionError(ConfigError):
     """
 
 
+class ProgramError(ConfigError):
+    """When: a command or program cannot be started, fails or crashes. State after: unknown.
+
+    What to do: read its output, which is in the hint or in the log.
+    """
+
+
+class TimeLimitError(ConfigError):
+    """When: a command or a step takes longer than it may. State after: it may be partly done.
+
+    What to do: find out what it waits for, or raise the limit that the message names.
+    """
+
+
+class DiskError(ConfigError):
+    """When: a file cannot be written, for example on a full disk. State after: unchanged.
+
+    What to do: free disk space, or correct the permissions.
+    """
+
+
 class RefusedError(PeerUpgradeError):
     """When: a rule forbids the request. State after: unchanged. What to do: see the hint."""
 
@@ -100,6 +124,22 @@ class NotFoundError(PeerUpgradeError):
     """When: nothing has the given name. State after: unchanged. What to do: correct the name."""
 
     exit_code = ExitCode.NOT_FOUND
+
+
+class UnknownMemberError(NotFoundError, KeyError):
+    """When: the cluster has no member of the given name. State after: unchanged.
+
+    What to do: correct the name.
+    """
+
+    # Older releases raised `KeyError(name)`, so programs catch that, and read `args[0]`.
+    def __init__(self, name: str) -> None:
+        super().__init__(name, hint="peerupgrade members lists them")
+
+    @property
+    def message(self) -> str:
+        """What is wrong, without the hint."""
+        return masked(f"there is no member {self.args[0]!r}")
 
 
 class NodeError(PeerUpgradeError):

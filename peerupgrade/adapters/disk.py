@@ -22,7 +22,7 @@ from pathlib import Path
 
 from peerupgrade.compat import first_format
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.errors import ConfigError, DataError
+from peerupgrade.errors import ConfigError, DataError, DiskError
 from peerupgrade.reading import bounded
 from peerupgrade.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
 
@@ -46,7 +46,7 @@ def open_state_directory(directory: Path) -> int:
         directory.chmod(0o700)  # it may have existed with wider permissions
         return os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
-        raise ConfigError(
+        raise DiskError(
             f"the directory {directory} cannot be used ({error.strerror})",
             hint="choose a state_dir that this user can create and write",
         ) from error

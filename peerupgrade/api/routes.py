@@ -283,10 +283,7 @@ class Handlers:
 
     @_answers(Contract.exclude)
     async def _exclude(self, request: requests.ExcludeMember) -> status.Excluded:
-        with _unknown_member():
-            await self._view.exclude(
-                request.name, request.by, request.reason, request.confirm_stopped
-            )
+        await self._view.exclude(request.name, request.by, request.reason, request.confirm_stopped)
         return status.Excluded(excluded=request.name)
 
     @_answers(Contract.take_slot)
@@ -298,11 +295,10 @@ class Handlers:
                 hint="give another name with --by",
             )
         wanted, gossip = TakeSlot(request.name, request.by, request.budget), self._view.gossip()
-        with _unknown_member():
-            snapshot = _live_snapshot(await self._view.report())
-            if snapshot.verified:
-                wanted = with_budget_left(snapshot, wanted, gossip.unreachable if gossip else ())
-            return _changed(await self._view.submit(wanted))
+        snapshot = _live_snapshot(await self._view.report())
+        if snapshot.verified:
+            wanted = with_budget_left(snapshot, wanted, gossip.unreachable if gossip else ())
+        return _changed(await self._view.submit(wanted))
 
     @_answers(Contract.return_slot)
     async def _return_slot(self, request: requests.ReturnSlot) -> status.ClusterRecord:
@@ -417,8 +413,8 @@ class Handlers:
                 for one in failing[name]
             ],
         )
-        with _unknown_member():  # in a thread: simulating a large cluster takes a while
-            plan = await asyncio.to_thread(make_plan, report.snapshot, question)
+        # In a thread, because simulating a large cluster takes a while.
+        plan = await asyncio.to_thread(make_plan, report.snapshot, question)
         plan = msgspec.structs.replace(plan, warnings=(*plan.warnings, *unknown))
         return responses.plan_response(report, plan, no_rehearsal)
 
@@ -493,30 +489,25 @@ class Handlers:
         )
 
     async def _run_command(self, command: commands.OperatorCommand) -> upgrade.Upgrade:
-        with _unknown_member():
-            await self._view.run_command(command)
+        await self._view.run_command(command)
         return responses.upgrade_response(await self._view.report(), self._view.gossip())
 
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
         command, report = self._downgrade(request, by=""), await self._view.report()
         snapshot, strategy = _live_snapshot(report), command.strategy if request.install else None
-        with _unknown_member():
-            plan = (
-                plan_downgrade(snapshot, command)
-                if request.install
-                else DowngradePlan(tuple(obstacles(snapshot, command.version)))
-            )
+        plan = (
+            plan_downgrade(snapshot, command)
+            if request.install
+            else DowngradePlan(tuple(obstacles(snapshot, command.version)))
+        )
         return responses.downgrade_response(report, command.version, plan, strategy)
 
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
         command = self._downgrade(request, request.by, request.reason)
         only_acting = RequestDowngrade(command.version, request.by, request.reason)
-        with _unknown_member():
-            return _changed(
-                await self._view.run_command(command if request.install else only_acting)
-            )
+        return _changed(await self._view.run_command(command if request.install else only_acting))
 
     def _downgrade(
         self, request: requests.PlanDowngrade, by: str, reason: str = ""
@@ -524,17 +515,6 @@ class Handlers:
         version = self._view.scheme.parse(request.version)
         strategy = _strategy(request.strategy)
         return StartDowngrade(version, by, reason, strategy, request.skip)
-
-
-@contextmanager
-def _unknown_member() -> Iterator[None]:
-    """Respond with 404 where the node raises `KeyError`."""
-    try:
-        yield
-    except KeyError as error:
-        raise HttpError(
-            404, f"there is no member {error.args[0]!r}", "peerupgrade members lists them"
-        ) from None
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.stdout import buffer_stdout
-from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
+from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
 from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if error.errno not in _DISK_FULL:
             return _report_bug(error)
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes it again
-        return _report_error(ConfigError(str(error), hint="free disk space, then try again"))
+        return _report_error(DiskError(str(error), hint="free disk space, then try again"))
     except Exception as error:  # noqa: BLE001 - the last resort: one line instead of a traceback
         return _report_bug(error)
     return int(result) if isinstance(result, int) else ExitCode.OK

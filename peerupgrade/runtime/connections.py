@@ -31,7 +31,7 @@ from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.requests import ReadRecord
 from peerupgrade.core.refusals import other_store_error
-from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.errors import ConfigError, DiskError, UnavailableError
 from peerupgrade.ports import Disk
 from peerupgrade.runtime.disk_writer import DirectWriter, disk_writer
 from peerupgrade.runtime.driver import Ports
@@ -181,7 +181,7 @@ def _unless_held(address: str, held: Collection[str]) -> str:
 def _check_directory(directory: Path) -> None:
     existing = next(path for path in (directory, *directory.absolute().parents) if path.exists())
     if not (existing.is_dir() and os.access(existing, os.W_OK | os.X_OK)):
-        raise ConfigError(
+        raise DiskError(
             f"the directory {directory} cannot be used, because {existing} cannot be written",
             hint="choose a state_dir that this user can create and write",
         )

@@ -46,7 +46,13 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.data.rehearsal import rehearse
-from peerupgrade.errors import ConfigError, PeerUpgradeError, RefusedError, UnavailableError
+from peerupgrade.errors import (
+    ConfigError,
+    PeerUpgradeError,
+    RefusedError,
+    UnavailableError,
+    UnknownMemberError,
+)
 from peerupgrade.ports import Traffic
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.event_log import Events
@@ -363,7 +369,7 @@ class Operations:
             `Done`, or `Resolved`; any other reply is raised as an error.
 
         Raises:
-            KeyError: there is no member of this name.
+            UnknownMemberError: there is no member of this name.
             RefusedError: a rule forbids it.
             UnavailableError: the store did not answer; the change may have been made.
         """
@@ -373,7 +379,7 @@ class Operations:
         """Start a rollout or a downgrade, or control the rollout in progress.
 
         Raises:
-            KeyError: there is no member of this name.
+            UnknownMemberError: there is no member of this name.
             RefusedError: it is not possible in the current state.
             UnavailableError: as for `submit`.
         """
@@ -414,7 +420,7 @@ class Operations:
                 )
             case replies.NotMember():
                 assert isinstance(request, Exclude | TakeSlot)
-                raise KeyError(request.id)
+                raise UnknownMemberError(request.id)
             case _:
                 raise unverified_error()
 
@@ -422,12 +428,14 @@ class Operations:
         """Remove a member.
 
         Raises:
-            KeyError: there is no member of this name.
+            UnknownMemberError: there is no member of this name.
             RefusedError, UnavailableError: as for `submit`.
         """
         snapshot = await self._snapshot()
         # It can be excluded already, but not in every partition.
-        known = snapshot.members.get(name) or snapshot.excluded[name]
+        known = snapshot.members.get(name) or snapshot.excluded.get(name)
+        if known is None:
+            raise UnknownMemberError(name)
         await self.submit(Exclude(name, by, reason, confirm_stopped, known.incarnation))
 
     async def resign(self) -> bool:

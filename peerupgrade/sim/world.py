@@ -20,7 +20,7 @@ from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
-from peerupgrade.errors import RefusedError
+from peerupgrade.errors import RefusedError, UnknownMemberError
 from peerupgrade.reference_model.store import snapshot
 from peerupgrade.sim.machines.application import COLLECTION, SimApplication, formats
 from peerupgrade.sim.machines.hook_runner import HookRunner, registered
@@ -300,6 +300,6 @@ class World(Kernel):
         seen = snapshot(store.state, store.now_ms(self.agenda.now_s), store.identity)
         try:
             request = apply_command(seen, command)
-        except (RefusedError, KeyError):
+        except (RefusedError, UnknownMemberError):
             return False
         return isinstance(self.execute(request, "operator"), Done)

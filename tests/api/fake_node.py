@@ -23,7 +23,7 @@ from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons import member_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.errors import FrameFault
+from peerupgrade.errors import FrameFault, UnknownMemberError
 from peerupgrade.ports import SendFault, Traffic
 from peerupgrade.telemetry.measurements import Measurements
 from tests.support.values import replace
@@ -258,14 +258,14 @@ class FakeNode:
         self.asked.append(asked)
         self._fail()
         if getattr(asked, "node", "n1") not in {*MEMBERS, *self.the_report.snapshot.members}:
-            raise KeyError(asked.node)
+            raise UnknownMemberError(asked.node)
         return self.reply
 
     async def exclude(self, name, by, reason, confirm_stopped):
         self.asked.append((name, by, reason, confirm_stopped))
         self._fail()
         if name not in MEMBERS:
-            raise KeyError(name)
+            raise UnknownMemberError(name)
 
     async def resign(self):
         self.asked.append("resign")

@@ -17,6 +17,7 @@ from peerupgrade.errors import (
     NotFoundError,
     RefusedError,
     UnavailableError,
+    UnknownMemberError,
 )
 from tests.support.server import answering
 from tests.support.values import replace
@@ -124,7 +125,8 @@ async def test_it_waits_for_a_newer_record(client, node):
     [
         (RefusedError("no", rule="busy", hint="wait"), RefusedError),
         (UnavailableError("the store does not answer"), UnavailableError),
-        (KeyError("n9"), NotFoundError),
+        (UnknownMemberError("n9"), NotFoundError),
+        (KeyError("a defect"), NodeError),
         (ValueError("a defect"), NodeError),
     ],
 )

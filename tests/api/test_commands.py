@@ -18,7 +18,7 @@ from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.raising.downgrade import RequestDowngrade
-from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.errors import ConfigError, RefusedError, UnknownMemberError
 from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
@@ -83,7 +83,7 @@ async def test_slots_are_handed_on():
             assert (status, answer["epoch"]) == (200, 4)
         await call(client, "/v1/slot/take", body={"name": "n2", "by": "ann"})
         await call(client, "/v1/slot/return", body={"name": "n2", "by": "ann"})
-        node.error = KeyError("n9")
+        node.error = UnknownMemberError("n9")
         status, _ = await call(client, "/v1/slot/take", body={"name": "n9", "by": "ann"})
         assert status == 404
         refused = {"name": "n2", "by": "rollout 7"}

@@ -34,7 +34,7 @@ from peerupgrade.adapters.embedded.address import Address, choose_address, quote
 from peerupgrade.adapters.embedded.binary import HOW_TO_GET_A_SERVER, ServerBinary, find_server
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
 from peerupgrade.adapters.processes import die_with_parent
-from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.errors import ConfigError, DiskError, ProgramError, UnavailableError
 from peerupgrade.reading import bounded
 
 _log = logging.getLogger(__name__)
@@ -188,7 +188,7 @@ class EmbeddedServer:
             await self._until_ready(self._process, log_start)
         except OSError as error:
             await self.kill()
-            raise ConfigError(
+            raise DiskError(
                 f"{self} cannot use {error.filename or 'its files'} ({error.strerror})",
                 hint="choose a data directory that this user can create and write",
             ) from error
@@ -261,7 +261,7 @@ class EmbeddedServer:
                 preexec_fn=die_with_parent(os.getpid()),  # noqa: PLW1509 - see there why it is safe
             )
         except OSError as error:
-            raise ConfigError(
+            raise ProgramError(
                 f"{binary} does not run ({error.strerror})", hint=HOW_TO_GET_A_SERVER
             ) from error
         finally:
@@ -310,7 +310,7 @@ class EmbeddedServer:
                 f"restore {self._data_dir}/appendonly* from a backup; or remove it, and the nodes"
                 " bring back the state of the cluster, without shared data and holds"
             )
-        raise ConfigError(f"{self} {what}; the end of its log:\n{tail or '(empty)'}\n", hint=hint)
+        raise ProgramError(f"{self} {what}; the end of its log:\n{tail or '(empty)'}\n", hint=hint)
 
 
 async def _ended(process: subprocess.Popen[bytes], within_s: float) -> bool:

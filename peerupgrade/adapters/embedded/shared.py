@@ -27,7 +27,7 @@ from urllib.parse import urlsplit
 
 from peerupgrade.adapters.embedded.directory import make_private, try_lock
 from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, DiskError, ProgramError
 from peerupgrade.reading import bounded
 
 _POLL_S = 0.01
@@ -51,7 +51,7 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
             await asyncio.to_thread(_ensure_running, directory)
             url = bounded.file_text(directory / "url")
         except OSError as error:
-            raise ConfigError(
+            raise DiskError(
                 f"{error.filename or directory} cannot be used ({error.strerror})",
                 hint="check its permissions, or give the URL of a store",
             ) from error
@@ -111,7 +111,7 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
         check=False,
     )
     if done.stdout.strip() != _STARTED:
-        raise ConfigError(done.stdout.strip() or f"no server was started in {directory}")
+        raise ProgramError(done.stdout.strip() or f"no server was started in {directory}")
 
 
 def _keep(directory: Path, starting_fd: int) -> None:

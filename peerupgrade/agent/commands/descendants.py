@@ -23,7 +23,7 @@ from pathlib import Path
 
 import psutil
 
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ProgramError
 from peerupgrade.runtime.waiters import finishes_within
 
 VARIABLE = "PEERUPGRADE_STARTED_AS"
@@ -149,7 +149,7 @@ class Descendants:
                 self._cgroup.rmdir()
 
 
-class StillRunningError(ConfigError):
+class StillRunningError(ProgramError):
     """When: processes cannot be ended. State after: they run. What to do: end them as root."""
 
 

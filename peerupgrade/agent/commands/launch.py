@@ -22,7 +22,7 @@ from peerupgrade.agent import activation
 from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.agent.commands.missing_programs import find_lack, find_program
 from peerupgrade.agent.config.working_directory import lost_directory, working_directory
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, ProgramError
 from peerupgrade.telemetry.tracing import trace_variables
 
 _ACTIVATION = str(Path(activation.__file__).absolute())
@@ -108,7 +108,7 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
     except OSError as error:
         descendants.close()
         lack = find_lack(argv)
-        raise ConfigError(
+        raise ProgramError(
             f"{where} cannot be run: {error.strerror}",
             hint=f"it needs {lack.what}: {lack.hint}" if lack else f"check {argv[0]}",
         ) from error

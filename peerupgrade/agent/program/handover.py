@@ -39,7 +39,7 @@ from peerupgrade.agent.program.signals import (
     collect_signals,
     hold_signals,
 )
-from peerupgrade.errors import ConfigError, PeerUpgradeError
+from peerupgrade.errors import PeerUpgradeError, ProgramError, TimeLimitError
 from peerupgrade.reading import bounded
 
 log = logging.getLogger("peerupgrade")
@@ -135,14 +135,16 @@ async def check_next_agent(handover: Handover) -> bool:
     except bounded.TooLargeError as error:
         with suppress(ProcessLookupError):
             checking.kill()
-        raise ConfigError(f"cannot read the output of the check: {error.strerror}") from None
+        raise ProgramError(f"cannot read the output of the check: {error.strerror}") from None
     except TimeoutError:
         checking.kill()
-        raise ConfigError(f"the check took longer than {_CHECK_S:g} s") from None
+        raise TimeLimitError(f"the check took longer than {_CHECK_S:g} s") from None
     if checking.returncode:
         printed = output.decode(errors="replace").strip().splitlines()
         how = exit_words(checking.returncode, "failed")
-        raise ConfigError(f"the check {how}", hint=printed[-1] if printed else "it printed nothing")
+        raise ProgramError(
+            f"the check {how}", hint=printed[-1] if printed else "it printed nothing"
+        )
     return CHECKED.encode() in output
 
 

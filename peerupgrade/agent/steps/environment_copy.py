@@ -13,7 +13,7 @@ import shutil
 from pathlib import Path
 
 from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import DiskError
 from peerupgrade.reading import bounded
 
 _OWN = ".peerupgrade-"  # what the built-in step keeps in the environment
@@ -68,7 +68,7 @@ class EnvironmentCopy:
             partial.rename(self._copy)
         except OSError as error:  # also shutil.Error
             reason = error.strerror or str(error)[:200]
-            raise ConfigError(
+            raise DiskError(
                 f"{self._venv} cannot be copied before the installation ({reason})",
                 hint=WRITABLE_HINT,
             ) from error

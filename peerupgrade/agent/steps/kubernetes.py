@@ -37,7 +37,7 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from peerupgrade.agent.steps import check_options
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, ProgramError
 from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
@@ -225,7 +225,7 @@ class Kubernetes:
             assert container.state.waiting is not None
             ended = container.lastState.terminated if container.lastState is not None else None
             last = f" (last: {ended.reason}, exit status {ended.exitCode})" if ended else ""
-            raise ConfigError(
+            raise ProgramError(
                 f"container {container.name} does not start: {reason}:"
                 f" {container.state.waiting.message or 'no message'}{last}",
                 hint=f"correct the template, then run: kubectl delete pod {self._name}; peerupgrade"

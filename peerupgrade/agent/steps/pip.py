@@ -26,7 +26,7 @@ from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.steps import check_options
 from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
 from peerupgrade.agent.steps.packages import installed_packages, package_version, packages_of
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, DiskError, ProgramError
 from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
@@ -91,7 +91,7 @@ class Pip:
         if _NO_WHEEL in ran.output:  # older releases of pip can install it all the same
             ran = await self._call("download", "--dest", str(partial), wanted)
         if ran.status != 0:
-            raise ConfigError(f"pip cannot get {wanted}", hint=_cause(ran))
+            raise ProgramError(f"pip cannot get {wanted}", hint=_cause(ran))
         _check_room(partial)
         partial.rename(wheels)
         return f"{wanted} is ready, with {len(list(wheels.iterdir())) - 1} other packages"
@@ -144,7 +144,7 @@ class Pip:
         prepared = ("--no-index", "--find-links", str(wheels)) if wheels.is_dir() else ()
         ran = await self._call("install", *prepared, *options, wanted)
         if ran.status != 0:
-            raise ConfigError(
+            raise ProgramError(
                 f"pip install {wanted} failed with status {ran.status} in {self._venv}",
                 hint=f"{_cause(ran)}; the previous version is restored",
             )
@@ -188,7 +188,7 @@ def _check_room(wheels: Path) -> None:
             needed += sum(entry.file_size for entry in archive.infolist())
     free = shutil.disk_usage(wheels).free
     if free < needed:
-        raise ConfigError(
+        raise DiskError(
             f"the disk of {wheels.parents[1]} has {free / 1e6:.0f} MB free, and the new version"
             f" needs {needed / 1e6:.0f} MB",
             hint="free disk space, then retry",

@@ -10,7 +10,7 @@ from functools import partial
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.steps import check_options
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, ProgramError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")
@@ -57,7 +57,7 @@ class Systemd:
         """
         state = (await self._run("show", "--property=LoadState", "--value", self._unit)).strip()
         if state != "loaded":
-            raise ConfigError(
+            raise ProgramError(
                 f"{self._unit} is {state}", hint=f"see: systemctl status {self._unit}"
             )
         return f"{self._unit} is {state}"
@@ -109,7 +109,7 @@ class Systemd:
         command = shlex.join([*self._systemctl, *words])
         ran = await STEP_PROGRAMS.run("systemd", command, timeout_s=None, variables={})
         if ran.status != 0:
-            raise ConfigError(
+            raise ProgramError(
                 f"{command} failed with status {ran.status}",
                 hint=" ".join(ran.output.split()) or f"see: systemctl status {self._unit}",
             )

@@ -23,7 +23,7 @@ from peerupgrade.agent.upgrading.reboots import (
     is_going_down,
     reboots,
 )
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, TimeLimitError
 from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
@@ -95,7 +95,7 @@ async def _run_task(settings: AgentSettings, context: TurnContext) -> str:
                 return ran.summary
     context.report_wait("the machine is about to reboot")
     await asyncio.sleep(limit_s)
-    raise ConfigError(
+    raise TimeLimitError(
         f"the machine has not rebooted {limit_s:g} s after {where}",
         hint="check what delays the shutdown, or raise step_timeout_s",
     )

@@ -11,7 +11,7 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, DiskError
 
 _PNG_ZOOM = 2  # pixels per unit of the picture, for screens with a high resolution
 
@@ -59,7 +59,7 @@ def write_picture(path: Path, picture: str) -> None:
     try:
         path.write_bytes(content)
     except OSError as error:
-        raise ConfigError(
+        raise DiskError(
             f"cannot write {path}: {error.strerror}", hint="choose another place"
         ) from error
     print_message(f"the picture is in {path}")

@@ -30,7 +30,7 @@ def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan
     """Plan a downgrade as of the snapshot.
 
     Raises:
-        RefusedError, KeyError: as for `new_downgrade`.
+        RefusedError, UnknownMemberError: as for `new_downgrade`.
     """
     found, record = tuple(rollout_obstacles(snapshot, command)), snapshot.record
     if record is None or record.acting is None:

@@ -91,7 +91,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     """Plan an upgrade as of the snapshot.
 
     Raises:
-        KeyError: a name in `skip` is unknown.
+        UnknownMemberError: a name in `skip` is unknown.
     """
     record, version, strategy = snapshot.record, request.version, request.strategy
     announced = (one.lowest for one in snapshot.members.values() if one.installed == version)

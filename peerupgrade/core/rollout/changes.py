@@ -12,7 +12,7 @@ from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.errors import RefusedError
+from peerupgrade.errors import RefusedError, UnknownMemberError
 
 _OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
 
@@ -64,7 +64,7 @@ def skip_member(
         restores: as for `abandon_turn`.
 
     Raises:
-        KeyError: there is no such member.
+        UnknownMemberError: there is no such member.
     """
     check_member(snapshot, rollout, node)
     turn, skipped = rollout.turn_of(node), tuple(sort_naturally({*rollout.skipped, node}))
@@ -122,10 +122,10 @@ def check_member(snapshot: Snapshot, rollout: Rollout, node: str) -> None:
     """Check that a member exists.
 
     Raises:
-        KeyError: there is no such member.
+        UnknownMemberError: there is no such member.
     """
     if node not in snapshot.members and rollout.turn_of(node) is None:
-        raise KeyError(node)
+        raise UnknownMemberError(node)
 
 
 def replace_turn(rollout: Rollout, turn: Turn) -> Rollout:

@@ -183,7 +183,7 @@ def apply_command(
 
     Raises:
         RefusedError: it is not possible in the current state.
-        KeyError: there is no member of this name.
+        UnknownMemberError: there is no member of this name.
     """
     if isinstance(command, RequestDowngrade):
         return request_downgrade(snapshot, command)
@@ -355,7 +355,7 @@ def new_rollout(snapshot: Snapshot, record: ClusterRecord, command: StartRollout
     one, the new rollout is a rollback of the last one.
 
     Raises:
-        KeyError: a name in `skip` is unknown.
+        UnknownMemberError: a name in `skip` is unknown.
     """
     rollout = _rollback_to(snapshot, record, command)
     if rollout is None:

@@ -58,7 +58,7 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
 
     Raises:
         RefusedError: something forbids it; the message lists all obstacles.
-        KeyError: a name in `skip` is unknown.
+        UnknownMemberError: a name in `skip` is unknown.
     """
     check_obstacles(rollout_obstacles(snapshot, command))
     record = snapshot.record
@@ -87,7 +87,7 @@ def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowng
 
     Raises:
         RefusedError: an option would have no effect.
-        KeyError: a name in `skip` is unknown.
+        UnknownMemberError: a name in `skip` is unknown.
     """
     version = _build_before(snapshot, command.version)
     rollout = Rollout(record.next_id, version, command.by, command.reason, snapshot.now_ms)

@@ -16,7 +16,7 @@ from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.inputs import InstalledChanged, StepOutcome
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.versions import Version
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, TimeLimitError
 from peerupgrade.runtime.program.calling import call, check_callback
 
 _OWN_STEPS = (TurnStep.LEAVE, TurnStep.RETURN)  # the node itself performs them
@@ -78,7 +78,7 @@ def with_timeout(run: RunStep, where: str, timeout_s: float) -> RunStep:
         except TimeoutError:
             if not limit.expired():
                 raise
-            raise ConfigError(
+            raise TimeLimitError(
                 f"{where} did not finish within {timeout_s:g} s",
                 hint="the setting step_timeout_s is the limit",
             ) from None
