@@ -217,5 +217,5 @@ def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, str]:
         return evidence, f"install a version on {name} that supports {acting}"
     return (
         evidence,
-        f"wait: {name} requests admission by itself; if that does not help, start it again",
+        f"start {name} again, although it keeps requesting admission by itself",
     )

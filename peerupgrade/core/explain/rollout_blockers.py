@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Health, HealthState, Member, is_healthy
+from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
@@ -209,13 +210,9 @@ def _unhealthy(
             else:
                 found = reasons.unhealthy_before(member, member.health)
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
-            is_normal = _is_sampling(member.health) and _responds(member, unreachable)
+            is_sampling = member.health.waits_for is HealthWait.SAMPLES
+            is_normal = is_sampling and _responds(member, unreachable)
             yield reasons.sampling(found) if is_normal and not has_paused else found
-
-
-def _is_sampling(health: Health) -> bool:
-    """True if a check needs more samples; if it cannot measure, its note ends with the error."""
-    return health.state is HealthState.UNKNOWN and health.note.endswith(" samples")
 
 
 def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]) -> list[Member]:

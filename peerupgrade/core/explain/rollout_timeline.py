@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import Commit, Request
-from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.history import HistoryKind, kind_of
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import TurnProgress, TurnState
 from peerupgrade.core.model.snapshot import Snapshot
@@ -26,12 +26,12 @@ from peerupgrade.core.rollout.progress import MemberProgress, rollout_view
 _TOOK = "; took: "
 _PART = re.compile(r"([a-z ]+) ([0-9.]+) s")
 _BEGINNINGS = (
-    *(f"{HistoryKind.ROLLOUT_TO} ", f"{HistoryKind.TASK} ", f"{HistoryKind.DOWNGRADE_TO} "),
+    *(HistoryKind.ROLLOUT_TO, HistoryKind.TASK, HistoryKind.DOWNGRADE_TO),
     HistoryKind.ROLLED_BACK,  # also within a rollout, whose begin then comes before it
 )
-_GO_ON = (  # what ends a pause
+_GO_ON = (  # the commands that end a pause
     *(HistoryKind.ROLLOUT_RESUMED, HistoryKind.ROLLED_BACK, HistoryKind.ROLLOUT_ABORTED),
-    *(f"{HistoryKind.RETRY_OF} ", f"{HistoryKind.SKIPPED} ", DecisionKind.TURN_GIVEN),
+    *(HistoryKind.RETRY_OF, HistoryKind.SKIPPED),
 )
 
 
@@ -114,7 +114,7 @@ def latest_rollout(
         if entry["kind"] == DecisionKind.ROLLOUT_ENDED and begin is not None:
             break  # it belongs to the rollout before
         entries.append(entry)
-        if entry["kind"].startswith(_BEGINNINGS):
+        if kind_of(entry["kind"]) in _BEGINNINGS:
             begin = len(entries)
     if begin is None:
         return None
@@ -142,7 +142,7 @@ class _Reader:
         if self.outcome:
             return
         self._at_s = (at_ms - self.began_ms) / 1000
-        if kind.startswith(_GO_ON):
+        if kind == DecisionKind.TURN_GIVEN or kind_of(kind) in _GO_ON:
             self._end_pause()
         match kind:
             case DecisionKind.TURN_GIVEN:

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import CONTRACTED, Member
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot
@@ -98,7 +99,7 @@ def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker
 
 
 def _has_contracted_early(member: Member) -> bool:
-    return member.failure.startswith(CONTRACTED)
+    return member.obstacle is SwitchObstacle.EARLY_CONTRACTION
 
 
 def without_false_alarms(
@@ -113,7 +114,9 @@ def without_false_alarms(
     for one in blockers:
         is_new = now_ms < one.since_ms + _PASSES_WITHIN_MS
         if is_new and one.code.has(Trait.PASSING) and not one.is_passing:
-            action = f"wait a moment; if it lasts: {one.action.removeprefix('wait: ')}"
+            action = (
+                one.action if one.advises_waiting else f"wait a moment; if it lasts: {one.action}"
+            )
             one = replace(one, action=action, is_passing=True)  # noqa: PLW2901
         is_there = one.may_be_gone and ((is_new and one.in_progress) or one.subject in alive)
         shown.append(replace(one, may_be_gone=False) if is_there else one)

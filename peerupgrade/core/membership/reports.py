@@ -10,13 +10,13 @@ from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Admit, Report
 from peerupgrade.core.model.member import (
-    AWAITS_BAKE,
     Health,
     HealthState,
     Member,
     MembershipState,
     is_healthy,
 )
+from peerupgrade.core.model.notes import BAKE_NOTE
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
@@ -86,7 +86,7 @@ def reported_health(
         return health
     if record.bake is not None and record.bake.is_over:
         return health
-    return Health(HealthState.UNKNOWN, AWAITS_BAKE, required=True)
+    return Health(HealthState.UNKNOWN, BAKE_NOTE, required=True)
 
 
 def make_report(

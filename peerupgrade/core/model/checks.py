@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from peerupgrade.core.model.member import HealthState
+from peerupgrade.core.model.notes import samples_note
 
 
 class Check(Struct, frozen=True, kw_only=True):
@@ -47,11 +48,7 @@ def judge(check: Check, samples: Sequence[Sample]) -> tuple[HealthState, str]:
     values = [sample.value for sample in samples if sample.value is not None]
     if len(values) < check.samples:  # mutant: CHECK few
         error = samples[-1].error if samples else ""
-        why = f" ({error})" if error else ""
-        return (
-            HealthState.UNKNOWN,
-            f"{check.name} has {len(values)} of {check.samples} samples{why}",
-        )
+        return HealthState.UNKNOWN, samples_note(check.name, len(values), check.samples, error)
     value = sum(values) / len(values)
     if check.at_least is not None and value < check.at_least:
         return HealthState.UNHEALTHY, f"{check.name} is {value:.4g}, less than {check.at_least:g}"

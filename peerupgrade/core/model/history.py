@@ -42,6 +42,16 @@ class HistoryKind(Described):
     RECORD_MERGED = "record merged", "A node knew a newer record than the store."
 
 
+def kind_of(stored: str) -> HistoryKind | None:
+    """Decode the stored kind of an entry, which a version or the name of a node may follow.
+
+    Returns:
+        None for the decisions of a master, and for kinds that only a newer release knows.
+    """
+    matching = [kind for kind in HistoryKind if f"{stored} ".startswith(f"{kind} ")]
+    return max(matching, key=len, default=None)
+
+
 def change_text(kind: str, before: str | None, after: str | None, inputs: str) -> str:
     """Describe a change: its kind, the acting version if that changed, and the reasons."""
     raised = "" if (before or None) == (after or None) else f" {before or '-'} -> {after or '-'}"

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model.levels import LOWEST_LEVEL
+from peerupgrade.core.model.notes import HealthWait, SwitchObstacle, read_failure, read_wait
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
 
@@ -44,6 +45,11 @@ class Health(Struct, frozen=True):
     required: bool = False
     restarts: int = 0
 
+    @property
+    def waits_for(self) -> HealthWait | None:
+        """The harmless reason why the state is still unknown, if there is one."""
+        return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
+
 
 class Member(Struct, frozen=True):
     """One registered node as the store knows it."""
@@ -59,7 +65,7 @@ class Member(Struct, frozen=True):
     operating_revision: int = 0  # the record by which it has confirmed to operate
     # How long before that it had this record on disk, and how long before it began to operate.
     delays_ms: tuple[int, int] = (0, 0)
-    failure: str = ""  # why it could not switch
+    failure: str = ""  # why it could not switch; rules read `obstacle` instead
     turn_progress: TurnProgress | None = None  # of its latest upgrade
     health: Health | None = None  # None: it is not monitored
     preparation: TurnProgress | None = None  # the latest of this start, for a rollout
@@ -85,6 +91,18 @@ class Member(Struct, frozen=True):
     changed_at_ms: int = 0
     health_since_ms: int = 0  # when the state of its health last changed
 
+    @property
+    def obstacle(self) -> SwitchObstacle | None:
+        """What keeps the member from confirming the acting version, if it reports anything."""
+        failure = read_failure(self.failure)
+        return None if failure is None else failure.obstacle
+
+    @property
+    def obstacle_detail(self) -> str:
+        """The operation, the revision or the error that is the obstacle; "" if there is none."""
+        failure = read_failure(self.failure)
+        return "" if failure is None else failure.detail
+
     def gossips_here(self, unverified_since_ms: int) -> bool:
         """True if its gossip address is from this server process.
 
@@ -100,11 +118,8 @@ class Member(Struct, frozen=True):
 _ROLLOUT = "rollout "
 
 
-# Each begins the `failure` of a member whose callbacks have succeeded.
-STILL_RUNNING, CONTRACTED = "waits for ", "misses what was removed by "
-
-# The note of a healthy program that holds the acting version for masters that know no bake time.
-AWAITS_BAKE = "it waits for its bake_s, which needs a master with protocol level 4"
+STILL_RUNNING = SwitchObstacle.RUNNING_OPERATION.value
+CONTRACTED = SwitchObstacle.EARLY_CONTRACTION.value
 
 
 def slot_owner(rollout_id: str) -> str:

@@ -31,10 +31,10 @@ from peerupgrade.core.messages.requests import SetBake
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.member import (
-    AWAITS_BAKE,
     Member,
     MembershipState,
 )
+from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
@@ -107,7 +107,7 @@ def _is_unhealthy(member: Member) -> bool:
 
 
 def _is_not_ready(member: Member) -> bool:
-    only_awaits_bake = member.health is not None and member.health.note == AWAITS_BAKE
+    only_awaits_bake = member.health is not None and member.health.waits_for is HealthWait.BAKE
     is_away = member.membership is MembershipState.AWAY
     return is_away or (holds_acting_version(member) and not only_awaits_bake)
 

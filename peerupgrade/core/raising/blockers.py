@@ -24,12 +24,11 @@ from peerupgrade.core.data.progress import (
 )
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import (
-    CONTRACTED,
-    STILL_RUNNING,
     Member,
     MembershipState,
 )
 from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import holds_acting_version
@@ -137,7 +136,7 @@ def _refuses_downgrade(snapshot: Snapshot, record: ClusterRecord, member: Member
 
 
 def _has_failed_to_switch(member: Member) -> bool:
-    return bool(member.failure) and not member.failure.startswith((STILL_RUNNING, CONTRACTED))
+    return member.obstacle is SwitchObstacle.FAILED_CALLBACK
 
 
 def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
@@ -275,7 +274,7 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
         if not must_confirm(record, member):
             continue
         reason = members.not_confirmed(record, member)
-        if member.failure.startswith(STILL_RUNNING):
+        if member.obstacle is SwitchObstacle.RUNNING_OPERATION:
             reason = members.still_running(record, member, reason.since_ms)
         elif _has_failed_to_switch(member):
             reason = members.callback_failed(

@@ -87,6 +87,7 @@ class Blocker(Struct, frozen=True, gc=False):
         is_passing: whether it will probably end by itself.
         may_be_gone: whether the member may be gone for good, and can be excluded then.
         is_overdue: whether an expected wait has lasted so long that it needs an operator.
+        advises_waiting: whether the action already tells the operator to wait first.
     """
 
     code: Code
@@ -97,6 +98,7 @@ class Blocker(Struct, frozen=True, gc=False):
     is_passing: bool = False
     may_be_gone: bool = False
     is_overdue: bool = False
+    advises_waiting: bool = False
 
     @property
     def remedy(self) -> str:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peerupgrade.core.model.member import (
-    CONTRACTED,
-    STILL_RUNNING,
     HealthState,
     Member,
     health_text,
@@ -166,7 +164,7 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
 )
 def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Blocker:
     """An operation that began at the previous version has not ended (R15)."""
-    operation = member.failure.removeprefix(STILL_RUNNING)
+    operation = member.obstacle_detail
     return Blocker(
         still_running.code,
         member.id,
@@ -180,7 +178,7 @@ def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Block
 @reason("Upgrade the remaining nodes, or undo the revision.", Trait.MEMBER)
 def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
     """A contraction of a database was run by hand, before the cluster was ready for it."""
-    revision = member.failure.removeprefix(CONTRACTED)
+    revision = member.obstacle_detail
     return Blocker(
         contracted_early.code,
         member.id,
@@ -218,7 +216,8 @@ def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""
     assert member.health is not None
     remedy = f"fix the program or its release on {member.id}: its agent starts it again by itself"
-    if member.health.state is HealthState.UNKNOWN:
+    is_starting = member.health.state is HealthState.UNKNOWN
+    if is_starting:
         remedy = f"wait: a program counts as healthy after it has run for a while; or {remedy}"
     return Blocker(
         program_unhealthy.code,
@@ -226,4 +225,5 @@ def program_unhealthy(member: Member) -> Blocker:
         member.health_since_ms or member.changed_at_ms,
         f"the program of {member.id} {health_text(member.health)}",
         remedy,
+        advises_waiting=is_starting,
     )

@@ -397,7 +397,8 @@ def unhealthy_before(member: Member, health: Health) -> Blocker:
     """A program was unhealthy before its upgrade."""
     skip = f"peerupgrade upgrade skip {member.id}"
     action = f"wait: if it does not recover, it is upgraded before the others; or: {skip}"
-    return _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
+    blocker = _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
+    return replace(blocker, advises_waiting=True)
 
 
 @reason(

@@ -1,0 +1,65 @@
+"""Typed values that travel as English text, in fields that older releases show to operators.
+
+A member reports why it has not switched in `Member.failure`, and why its program is not healthy in
+`Health.note`. Both fields are text in the store, and a master of any release may read them. So the
+wording below is part of the protocol and must not change. Only this module knows it: rules decide
+on the types.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from msgspec import Struct
+
+
+class SwitchObstacle(Enum):
+    """What keeps a member from confirming the acting version. The value begins the stored text."""
+
+    RUNNING_OPERATION = "waits for "  # a guarded operation of the previous version
+    EARLY_CONTRACTION = "misses what was removed by "  # a revision of a database schema
+    FAILED_CALLBACK = ""  # last, because every text begins like this
+
+
+class SwitchFailure(Struct, frozen=True):
+    """The meaning of `Member.failure`. The detail names the operation, revision or error."""
+
+    obstacle: SwitchObstacle
+    detail: str
+
+    @property
+    def text(self) -> str:
+        """The value as it is stored."""
+        return self.obstacle.value + self.detail
+
+
+def read_failure(text: str) -> SwitchFailure | None:
+    """Decode a stored `Member.failure`; return None if the member reports no failure."""
+    if not text:
+        return None
+    obstacle = next(obstacle for obstacle in SwitchObstacle if text.startswith(obstacle.value))
+    return SwitchFailure(obstacle, text.removeprefix(obstacle.value))
+
+
+class HealthWait(Enum):
+    """A harmless reason why the health of a program is reported as unknown."""
+
+    SAMPLES = auto()  # a check measures without errors, but needs more samples
+    BAKE = auto()  # the program is healthy, and holds back a master that knows no bake time
+
+
+BAKE_NOTE = "it waits for its bake_s, which needs a master with protocol level 4"
+_SAMPLES = " samples"
+
+
+def samples_note(check: str, taken: int, needed: int, error: str) -> str:
+    """Return the note of a check that has too few samples; `error` is of its last measurement."""
+    note = f"{check} has {taken} of {needed}{_SAMPLES}"
+    return f"{note} ({error})" if error else note
+
+
+def read_wait(note: str) -> HealthWait | None:
+    """Decode the note of an unknown health; return None if it has another reason."""
+    if note == BAKE_NOTE:
+        return HealthWait.BAKE
+    return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None

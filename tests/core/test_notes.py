@@ -1,0 +1,37 @@
+"""Typed values keep the wording that released nodes write and read."""
+
+import pytest
+
+from peerupgrade.core.model.member import Health, HealthState
+from peerupgrade.core.model.notes import HealthWait, SwitchFailure, SwitchObstacle, read_failure
+
+
+@pytest.mark.parametrize(
+    ("text", "obstacle", "detail"),
+    [
+        ("waits for GET /feed", SwitchObstacle.RUNNING_OPERATION, "GET /feed"),
+        ("misses what was removed by a1b2", SwitchObstacle.EARLY_CONTRACTION, "a1b2"),
+        ("OSError: it waits for a lock", SwitchObstacle.FAILED_CALLBACK, None),
+    ],
+)
+def test_the_failure_of_a_member(text, obstacle, detail):
+    assert read_failure(text) == SwitchFailure(obstacle, detail or text)
+    assert read_failure(text).text == text
+
+
+def test_an_empty_failure_is_none():
+    assert read_failure("") is None
+
+
+@pytest.mark.parametrize(
+    ("note", "wait"),
+    [
+        ("errors has 2 of 3 samples", HealthWait.SAMPLES),
+        ("errors has 2 of 3 samples (no samples)", None),
+        ("it waits for its bake_s, which needs a master with protocol level 4", HealthWait.BAKE),
+        ("", None),
+    ],
+)
+def test_the_note_of_an_unknown_health(note, wait):
+    assert Health(HealthState.UNKNOWN, note).waits_for is wait
+    assert Health(HealthState.UNHEALTHY, note).waits_for is None
