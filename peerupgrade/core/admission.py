@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Version
 
@@ -63,10 +63,8 @@ def violated_level_rule(level: int, lowest: int, highest: int) -> str:
 
 
 def _violated_rule(record: ClusterRecord | None, installed: Version, lowest: Version) -> str:
-    if record is None or record.acting is None:
+    if not has_formed(record):
         return Rule.FORMING
-    assert record.floor is not None
-    assert record.data is not None
     if installed < record.acting:  # mutant: R4
         return Rule.INSTALLED_BELOW_ACTING
     if installed < record.floor:

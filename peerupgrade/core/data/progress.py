@@ -11,9 +11,9 @@ from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.hooks import Job, StepPhase, StepState
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import FormedRecord
 from peerupgrade.core.model.schemes import parse_scheme
-from peerupgrade.core.model.snapshot import Snapshot, once_for_each
+from peerupgrade.core.model.snapshot import Snapshot, is_formed, once_for_each
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
 
@@ -142,13 +142,11 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     return frozenset(version for version in there | begun | had if job.covers(job.phase, version))
 
 
-def with_announced_hooks(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
+def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedRecord:
     """Return the record of a raise, extended by the hooks that its members have for it.
 
     The hooks remain due even if the programs that have them leave, or are rolled back.
     """
-    assert record.acting is not None
-    assert record.floor is not None
     found = {
         (phase, version)
         for member in snapshot.members.values()
@@ -162,8 +160,7 @@ def with_announced_hooks(record: ClusterRecord, snapshot: Snapshot) -> ClusterRe
 
 def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
     """Return the serving members that have all of these hooks."""
-    assert snapshot.record is not None
-    job = snapshot.record.job
+    job = snapshot.record.job if is_formed(snapshot) else None
     if job is None:
         return []
     return [

@@ -16,7 +16,12 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.service import Service, is_drained, is_unconfirmed, service_of
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting
+from peerupgrade.core.model.snapshot import (
+    FormedSnapshot,
+    RolloutSnapshot,
+    Snapshot,
+    is_below_acting,
+)
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
@@ -49,7 +54,7 @@ _SILENT_MS = 900_000  # longer than the default time limit of a step
 
 
 def rollout_blockers(
-    snapshot: Snapshot,
+    snapshot: RolloutSnapshot,
     record: ClusterRecord,
     rollout: Rollout,
     now_ms: int,
@@ -119,7 +124,7 @@ def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
     return reasons.silent(step, name) if is_silent else step
 
 
-def _preparing(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
+def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
     """Yield failed preparations, and all others as one reason."""
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
@@ -178,7 +183,7 @@ def _waiting(
 
 
 def _down(
-    snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
+    snapshot: FormedSnapshot, record: ClusterRecord, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
     missed = unconfirmed_members(snapshot).union(unreachable) & pending_names(snapshot)
     for member in groups.by_name(snapshot, missed):
@@ -224,7 +229,7 @@ def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str
 
 
 def _unreachable_after(
-    snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
+    snapshot: RolloutSnapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
     """Yield the member whose unreachability has paused the rollout."""
     pause = rollout.pause
@@ -235,7 +240,11 @@ def _unreachable_after(
 
 
 def _no_slot(
-    snapshot: Snapshot, rollout: Rollout, member: Member, now_ms: int, unreachable: Collection[str]
+    snapshot: RolloutSnapshot,
+    rollout: Rollout,
+    member: Member,
+    now_ms: int,
+    unreachable: Collection[str],
 ) -> Iterator[Blocker]:
     """Yield the reason why the next member cannot be taken down: too many others are (R29).
 
@@ -243,7 +252,6 @@ def _no_slot(
     have reasons of their own.
     """
     record = snapshot.record
-    assert record is not None
     down, budget = down_and_budget(snapshot, member)
     if len(down) >= budget:
         return
@@ -284,7 +292,7 @@ def _no_slot(
         yield reasons.budget_spent(member, budget, named, slots, since_ms)
 
 
-def _down_since_ms(snapshot: Snapshot, names: Collection[str]) -> int:
+def _down_since_ms(snapshot: FormedSnapshot, names: Collection[str]) -> int:
     """Return when the last of these members went down; 0 if the store does not know."""
     slots = [slot.at_ms for slot in snapshot.slots.values() if slot.id in names]
     down = (snapshot.members[name] for name in unconfirmed_members(snapshot).intersection(names))

@@ -18,7 +18,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.cluster_reasons import commit_refused, frozen, no_serving_member
 from peerupgrade.core.reasons.codes import Blocker, Trait
@@ -40,10 +40,9 @@ def find_blockers(
         now_ms: the store's clock.
         unreachable: members that gossip cannot reach. A rollout counts them as down.
     """
-    record = snapshot.record
-    rollout = record.rollout if record is not None and snapshot.verified else None
-    if record is None or rollout is None:
+    if not has_rollout(snapshot) or not snapshot.verified:
         return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
+    record, rollout = snapshot.record, snapshot.record.rollout
     handled = unfinished_names(snapshot)
     expected = _expected_older(snapshot, rollout)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))

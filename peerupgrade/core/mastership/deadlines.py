@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import bake_passes_at_ms
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
@@ -33,7 +33,8 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         moments.append(bake_passes_at_ms(record.bake, since_ms))
     if record is not None:
         moments += [freeze.ends_at_ms for freeze in record.freezes]
-    if record is not None and record.rollout is not None:
+    if has_rollout(snapshot):
+        record = snapshot.record
         moments += [may_begin_at_ms(record, record.rollout, now_ms), bakes_until_ms(snapshot)]
         moments += [stage_ends_at_ms(snapshot), probation_ends_at_ms(record)]
         moments += [recovers_until_ms(member) for member, _ in failed_after_upgrade(snapshot)]

@@ -16,14 +16,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import compress, islice
 from operator import attrgetter, is_not, ne
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any, TypeVar, TypeVarTuple, overload
 
 from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import NAMES_MAX, join_first, natural_key, sort_naturally
-from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot, once_for_each
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, RolloutRecord
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
 
 _Group = TypeVar("_Group", bound=Hashable)
@@ -133,9 +133,19 @@ def join_members(snapshot: Snapshot, names: AbstractSet[str], most: int = NAMES_
     return join_first(in_order(snapshot, names, most), len(names))
 
 
-@once_for_each
+@overload
+def record_without_turns(snapshot: RolloutSnapshot) -> RolloutRecord: ...
+@overload
+def record_without_turns(snapshot: FormedSnapshot) -> FormedRecord: ...
+@overload
+def record_without_turns(snapshot: Snapshot) -> ClusterRecord: ...
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
     """Return the record as a term for `grouped`: without what every commit of a rollout changes."""
+    return _record_without_turns(snapshot)
+
+
+@once_for_each
+def _record_without_turns(snapshot: Snapshot) -> ClusterRecord:
     assert snapshot.record is not None
     rollout = snapshot.record.rollout
     if rollout is not None:

@@ -10,6 +10,8 @@ mastership a new epoch at the same revision.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING, TypeGuard
+
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze, Hold
@@ -109,7 +111,10 @@ class Repartition(Struct, frozen=True):
 
 
 class ClusterRecord(OldClusterRecord, frozen=True):
-    """The state that the cluster agrees on; the versions are None until it has formed."""
+    """The state that the cluster agrees on; the versions are None until it has formed.
+
+    Rules that need the versions take a `FormedRecord`.
+    """
 
     generation: str
     revision: int = 0
@@ -262,14 +267,12 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     @property
     def job(self) -> Job | None:
         """The hooks that are due now, if there are any; see `is_job_paused`."""
-        if self.acting is None:
+        if not has_formed(self):
             return None
         # mutant: R37 steps
         if self.is_raising and self.prepared != self.floor and not self.awaits_probation:
-            assert self.floor is not None
             return Job(StepPhase.BEFORE, self.acting, self.floor)
         if self.is_settled and self.data != self.acting:
-            assert self.data is not None
             return Job(StepPhase.MIGRATION, self.data, self.acting)
         return None
 
@@ -278,6 +281,34 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         """True while migrations are paused, together with the conversion."""
         job = self.job
         return job is not None and job.phase is StepPhase.MIGRATION and self.pause is not None
+
+
+if TYPE_CHECKING:
+
+    class FormedRecord(ClusterRecord, frozen=True, kw_only=True):
+        """The record of a cluster that has formed, and so has all four versions.
+
+        The master sets them in one commit, and they never become None again. Only the type checker
+        tells this class from `ClusterRecord`, so `has_formed` narrows a record without copying it.
+        """
+
+        acting: Version
+        floor: Version
+        prepared: Version
+        data: Version
+
+    class RolloutRecord(FormedRecord, frozen=True, kw_only=True):
+        """The record of a cluster with a rollout in progress, which only a formed cluster has."""
+
+        rollout: Rollout
+
+else:
+    FormedRecord = RolloutRecord = ClusterRecord
+
+
+def has_formed(record: ClusterRecord | None) -> TypeGuard[FormedRecord]:
+    """True if there is a record, and the cluster has chosen its first acting version."""
+    return record is not None and record.acting is not None
 
 
 def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, wraps
-from typing import Any, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Self, TypeGuard, TypeVar, TypeVarTuple
 
 import msgspec
 from msgspec import Struct
@@ -15,7 +15,7 @@ from peerupgrade.core.model.hooks import StepState
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.partitions import split_part_name
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, RolloutRecord, has_formed
 
 _Answer = TypeVar("_Answer")
 _Details = TypeVarTuple("_Details")
@@ -62,7 +62,7 @@ class Snapshot(Struct, frozen=True, dict=True):
         """What `groups` keeps for this snapshot and its successors."""
         return {}
 
-    def updated(self, **changes: Any) -> Snapshot:
+    def updated(self, **changes: Any) -> Self:
         """Return a successor with other fields."""
         successor = replace(self, **changes)
         successor.__dict__["kept"] = self.kept
@@ -92,9 +92,37 @@ class Snapshot(Struct, frozen=True, dict=True):
         return tuple(number for number, identity in enumerate(self.partitions) if not identity)
 
 
+if TYPE_CHECKING:
+
+    class FormedSnapshot(Snapshot, frozen=True):
+        """A snapshot of a cluster that has formed; like `FormedRecord`, it is only a type."""
+
+        record: FormedRecord
+
+    class RolloutSnapshot(FormedSnapshot, frozen=True):
+        """A snapshot of a cluster with a rollout in progress."""
+
+        record: RolloutRecord
+
+else:
+    FormedSnapshot = RolloutSnapshot = Snapshot
+
+_Snapshot = TypeVar("_Snapshot", bound=Snapshot)
+
+
+def is_formed(snapshot: Snapshot) -> TypeGuard[FormedSnapshot]:
+    """True if the snapshot is of a cluster that has chosen its first acting version."""
+    return has_formed(snapshot.record)
+
+
+def has_rollout(snapshot: Snapshot) -> TypeGuard[RolloutSnapshot]:
+    """True if a rollout is in progress, which implies that the cluster has formed."""
+    return snapshot.record is not None and snapshot.record.rollout is not None
+
+
 def once_for_each(
-    question: Callable[[Snapshot, *_Details], _Answer],
-) -> Callable[[Snapshot, *_Details], _Answer]:
+    question: Callable[[_Snapshot, *_Details], _Answer],
+) -> Callable[[_Snapshot, *_Details], _Answer]:
     """Keep the answer with the snapshot: one decision asks several times, of all members.
 
     With further arguments, it keeps the last answer. Callers change neither these nor the answer.
@@ -102,7 +130,7 @@ def once_for_each(
     name = question.__qualname__
 
     @wraps(question)
-    def ask(snapshot: Snapshot, *details: *_Details) -> _Answer:
+    def ask(snapshot: _Snapshot, *details: *_Details) -> _Answer:
         answers: dict[str, tuple[Any, _Answer]] = snapshot.__dict__
         if name not in answers or answers[name][0] != details:
             answers[name] = (details, question(snapshot, *details))

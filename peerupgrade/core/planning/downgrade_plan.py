@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.downgrade import Obstacle
@@ -32,9 +32,10 @@ def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan
     Raises:
         RefusedError, UnknownMemberError: as for `new_downgrade`.
     """
-    found, record = tuple(rollout_obstacles(snapshot, command)), snapshot.record
-    if record is None or record.acting is None:
+    found = tuple(rollout_obstacles(snapshot, command))
+    if not is_formed(snapshot):
         return DowngradePlan(found)
+    record = snapshot.record
     rollout = new_downgrade(snapshot, record, command)
     lowered = replace(record, acting=min(record.acting, rollout.version))
     batches = forecast_rollout(replace(snapshot, record=lowered), rollout, 0).batches

@@ -8,11 +8,11 @@ from msgspec import Struct
 
 from peerupgrade.core.admission import WAITING_RULES, decide_admission
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.request import PlanRequest
@@ -55,9 +55,8 @@ def intermediate_version(
     record: ClusterRecord | None, version: Version, lowest: Version
 ) -> IntermediateVersion | None:
     """Return the version required first; None while only the data version is still too low."""
-    if record is None or record.acting is None or lowest <= record.acting:
+    if not has_formed(record) or lowest <= record.acting:
         return None
-    assert record.data is not None
     return IntermediateVersion(lowest, version, min(record.acting, record.data))
 
 
@@ -125,7 +124,7 @@ def plan_blockers(
     raising = raise_blockers(snapshot, snapshot.now_ms)
     for blocker in (*own, *today, *raising):
         found.setdefault((blocker.code, blocker.subject), blocker)
-    if rollout is None:
+    if rollout is None or not is_formed(snapshot):
         return tuple(found.values())
     begun = with_rollout(snapshot, rollout)
     rollout_blockers = find_blockers(begun, snapshot.now_ms, set(request.unreachable))

@@ -21,9 +21,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
 from peerupgrade.core.rollout import budget, stages
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import pending_members
@@ -61,7 +61,7 @@ class Forecast(Struct, frozen=True):
     ends_at_ms: int
 
 
-def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Forecast:
+def forecast_rollout(snapshot: FormedSnapshot, rollout: Rollout, turn_ms: int) -> Forecast:
     """Forecast a rollout.
 
     Args:
@@ -71,7 +71,6 @@ def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Fore
     """
     view = with_rollout(_all_up(snapshot), rollout)
     record = view.record
-    assert record is not None
     queue, size = _Queue(pending_members(view), record), budget.rollout_budget(view)
     soak_ms = rollout.strategy.soak_ms if rollout.phase.is_careful else 0
     batches: list[Batch] = []
@@ -102,7 +101,7 @@ def forecast_rollout(snapshot: Snapshot, rollout: Rollout, turn_ms: int) -> Fore
     return Forecast(tuple(batches), ends_at_ms)
 
 
-def _all_up(snapshot: Snapshot) -> Snapshot:
+def _all_up(snapshot: FormedSnapshot) -> FormedSnapshot:
     """Return a copy in which every member serves, and its last upgrade has ended."""
     members = {
         name: replace(
@@ -116,7 +115,7 @@ def _all_up(snapshot: Snapshot) -> Snapshot:
     return replace(snapshot, members=members)
 
 
-def _upgraded(snapshot: Snapshot, rollout: Rollout, names: Sequence[str]) -> Snapshot:
+def _upgraded(snapshot: RolloutSnapshot, rollout: Rollout, names: Sequence[str]) -> RolloutSnapshot:
     """Return a copy in which the rollout has upgraded these members."""
     members, turn, version = dict(snapshot.members), f"{rollout.id}.1", rollout.version
     for name in names:
@@ -128,8 +127,7 @@ def _upgraded(snapshot: Snapshot, rollout: Rollout, names: Sequence[str]) -> Sna
 class _Queue:
     """The members to upgrade, in order; also by zone, so that a batch need not read all of them."""
 
-    def __init__(self, members: Sequence[Member], record: ClusterRecord) -> None:
-        assert record.rollout is not None
+    def __init__(self, members: Sequence[Member], record: RolloutRecord) -> None:
         self._record, self._rollout = record, record.rollout
         self._all = OrderedDict((member.id, member) for member in members)
         self._zones = defaultdict[str, deque[Member]](deque)

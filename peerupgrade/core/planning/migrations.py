@@ -15,7 +15,7 @@ from peerupgrade.core.data.progress import (
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot, members_by_name
+from peerupgrade.core.model.snapshot import Snapshot, is_formed, members_by_name
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.request import PlanRequest
 
@@ -47,11 +47,9 @@ class PlannedConversion(Struct, frozen=True):
 
 def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
     """Return the announced hooks that would run."""
-    record = snapshot.record
-    if record is None or record.acting is None:
+    if not is_formed(snapshot):
         return ()
-    assert record.prepared is not None
-    assert record.data is not None
+    record = snapshot.record
     jobs = (
         Job(StepPhase.BEFORE, max(record.acting, record.prepared), version),
         Job(StepPhase.MIGRATION, record.data, version),

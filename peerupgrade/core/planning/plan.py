@@ -15,7 +15,7 @@ from msgspec import Struct
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning import capacity, migrations
 from peerupgrade.core.planning import expected_blockers as blockers
@@ -97,9 +97,9 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     announced = (one.lowest for one in snapshot.members.values() if one.installed == version)
     lowest = request.lowest or max(announced, default=None)
     rollout = None
-    if record is not None and record.acting is not None:
+    if is_formed(snapshot):
         start = StartRollout(version, "", strategy=strategy, skip=request.skip)
-        rollout = new_rollout(snapshot, record, start)
+        rollout = new_rollout(snapshot, snapshot.record, start)
     is_rollback = rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK
     nodes, skip = capacity.planned_nodes(snapshot, request), set(request.skip)
     lacking, done = list[PlannedNode](), list[PlannedNode]()
@@ -111,8 +111,8 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
 
     batches: tuple[Batch, ...] = ()
     opens_at_ms = turn_ms = lasts_s = None
-    if record is not None and rollout is not None and order:
-        last = record.rollout_end
+    if is_formed(snapshot) and rollout is not None and order:
+        last = snapshot.record.rollout_end
         turn_ms = last.turns_duration_ms / last.turns_done if last and last.turns_done else None
         forecast = forecast_rollout(snapshot, rollout, round(turn_ms or 0))
         batches, opens_at_ms = forecast.batches, forecast.batches[0].begins_at_ms

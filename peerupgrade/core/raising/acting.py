@@ -33,9 +33,14 @@ from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX
-from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
+from peerupgrade.core.model.record import (
+    ClusterRecord,
+    CompletedUpgrade,
+    FormedRecord,
+    UpgradeInProgress,
+)
 from peerupgrade.core.model.rollout_kinds import RolloutKind
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.raising.bake import due_bake
 from peerupgrade.core.raising.blockers import (
     conversion_blockers,
@@ -187,8 +192,9 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         return Decision(DecisionKind.VERIFIED, _verified(record, snapshot), _inputs(snapshot))
     if hold_ended(record, now_ms):
         return Decision(DecisionKind.HOLD_ENDED, replace(record, hold=None))
-    if record.acting is None:
+    if not is_formed(snapshot):
         return _form(snapshot, record, now_ms)
+    record = snapshot.record
     change = _track_bake(snapshot, record, now_ms, knowledge)
     if change is None and record.repartition:
         change = _continue_repartition(snapshot, record, knowledge)
@@ -219,7 +225,7 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
 
 
 def _track_bake(
-    snapshot: Snapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
+    snapshot: FormedSnapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     bake = due_bake(snapshot, now_ms, knowledge.since_ms)
     if bake == record.bake:
@@ -231,7 +237,7 @@ def _track_bake(
 
 
 def _continue_downgrade(
-    snapshot: Snapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
+    snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     """Begin the next phase of a requested downgrade, or refuse it."""
     assert record.downgrade is not None
@@ -289,9 +295,8 @@ def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     return replace(record, downgrade=replace(requested, formats_enforced=False))
 
 
-def _track_upgrade(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
+def _track_upgrade(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:
     highest = highest_installed(snapshot)
-    assert record.acting is not None
     if highest is None:
         return None
     returns = record.rollout is not None and record.rollout.kind is RolloutKind.DOWNGRADE
@@ -304,9 +309,8 @@ def _track_upgrade(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> De
     return None
 
 
-def _begin_raise(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
+def _begin_raise(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:
     target = raise_target(snapshot, record)
-    assert record.acting is not None
     if record.is_raising or target is None or target <= record.acting:
         return None
     if is_raise_blocked(snapshot, now_ms):
@@ -325,11 +329,10 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
 
 
 def _continue_raise(
-    snapshot: Snapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
+    snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     """Continue a raise whose admission floor is set, or withdraw the floor."""
     target, lowest = record.floor, lowest_installed(snapshot)
-    assert target is not None
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
     if lowest is None or lowest < target or is_held:
         return _withdraw_floor(snapshot, record)
@@ -366,7 +369,7 @@ def _withdraw_floor(snapshot: Snapshot, record: ClusterRecord) -> Decision | Non
     return Decision(DecisionKind.FLOOR_WITHDRAWN, lowered, _inputs(snapshot))
 
 
-def _continue_probation(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
+def _continue_probation(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:
     if record.probation is None:
         begun = begin_probation(record, snapshot, now_ms)
         return Decision(DecisionKind.PROBATION, begun, _inputs(snapshot))

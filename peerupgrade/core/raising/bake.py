@@ -38,7 +38,7 @@ from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.cluster_reasons import bake_time
 from peerupgrade.core.reasons.codes import Blocker
@@ -49,7 +49,7 @@ _GRACE_MS = 10_000
 _bake_ms = attrgetter("bake_ms")
 
 
-def due_bake(snapshot: Snapshot, now_ms: int, since_ms: int) -> Bake | None:
+def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | None:
     """Return the bake that the record should have; None if there should be none.
 
     Args:
@@ -58,7 +58,6 @@ def due_bake(snapshot: Snapshot, now_ms: int, since_ms: int) -> Bake | None:
         since_ms: The time at which this master first read the store.
     """
     record, target = snapshot.record, _baked_version(snapshot)
-    assert record is not None
     if record.is_raising:
         return record.bake
     if target is None or groups.names_where(snapshot, _is_unhealthy):  # mutant: R50 unhealthy

@@ -29,12 +29,13 @@ from peerupgrade.core.model.member import (
 )
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.notes import SwitchObstacle
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import holds_acting_version
 from peerupgrade.core.model.snapshot import (
     Snapshot,
     is_below_acting,
+    is_formed,
     members_by_name,
     once_for_each,
 )
@@ -89,13 +90,13 @@ def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
 
 def blocking_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of the members that block a raise or its settling."""
-    if snapshot.record is None or snapshot.record.acting is None:
+    if not is_formed(snapshot):
         return frozenset()
     record = groups.record_without_turns(snapshot)
     return groups.names_where(snapshot, _is_blocking, record, raise_target(snapshot, record))
 
 
-def _is_blocking(record: ClusterRecord, target: Version | None, member: Member) -> bool:
+def _is_blocking(record: FormedRecord, target: Version | None, member: Member) -> bool:
     return (
         member.membership is MembershipState.AWAY
         or must_acknowledge(record, member)
@@ -165,10 +166,10 @@ def _raise_blockers(
     snapshot: Snapshot, now_ms: int, candidates: Collection[Member]
 ) -> Iterator[Blocker]:
     """Yield what blocks a raise; `candidates`: all members that may, in any order."""
-    record = snapshot.record
-    if record is None or record.acting is None:
+    if not is_formed(snapshot):
         yield from forming_blockers(snapshot, now_ms)
         return
+    record = snapshot.record
     if not snapshot.verified:
         yield from verify_blockers(snapshot, now_ms)
         return
@@ -212,9 +213,7 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
             yield not_judged(turn)
 
 
-def _member_blockers(
-    member: Member, record: ClusterRecord, target: Version | None
-) -> list[Blocker]:
+def _member_blockers(member: Member, record: FormedRecord, target: Version | None) -> list[Blocker]:
     found = []
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
         found.append(members.away(member))
@@ -225,9 +224,8 @@ def _member_blockers(
     return found
 
 
-def _needs_newer(member: Member, record: ClusterRecord, target: Version | None) -> bool:
+def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -> bool:
     """True if a serving member does not support the version to which the cluster would rise."""
-    assert record.acting is not None
     is_beyond = target is not None and member.lowest.key > target.key > record.acting.key
     return is_beyond and member.membership is MembershipState.SERVING
 
@@ -438,7 +436,7 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     `expected` names those that are not shown for having an older version than others.
     """
     record, highest = snapshot.record, highest_installed(snapshot)
-    if record is None or record.acting is None or highest is None:
+    if not has_formed(record) or highest is None:
         return []
     last, found = record.rollout_end, []
     skipped = set(
@@ -462,7 +460,7 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
                     member, highest, since_ms, left_out, was_downgraded=downgraded
                 )
             )
-        oldest = min(record.acting, record.data or record.acting)
+        oldest = min(record.acting, record.data)
         if member.membership is MembershipState.STANDBY and member.lowest > oldest:
             found.append(members.too_new(record, member))
     return found

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import (
     blocking_names,
@@ -59,8 +60,7 @@ def answering_members(
         acknowledged: what has arrived before the reply to its commit.
     """
     record = snapshot.record
-    assert record is not None
-    if record.rollout or record.repartition:
+    if not has_formed(record) or record.rollout or record.repartition:
         return None
     must_answer = must_acknowledge if record.is_raising else must_confirm
     names = frozenset([name for name, one in snapshot.members.items() if must_answer(record, one)])
@@ -83,12 +83,10 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
         changed: its new state; None: it was removed.
     """
     record = snapshot.record
-    if changed is None or record is None:
+    if changed is None or not has_formed(record):
         return True
     if not snapshot.members:
         return True
-    assert record.acting is not None
-    assert record.floor is not None
     known = snapshot.members.get(name)
     least = record.floor if known is None else known.installed
     if changed.installed < least:

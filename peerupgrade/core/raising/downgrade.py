@@ -31,11 +31,11 @@ from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import StepPhase
 from peerupgrade.core.model.names import join_names, natural_key
-from peerupgrade.core.model.record import ClusterRecord, Downgrade
+from peerupgrade.core.model.record import ClusterRecord, Downgrade, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rules import Rule, rule_text
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import settle_blockers
 from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
@@ -52,8 +52,7 @@ class Obstacle(Struct, frozen=True):
 
 def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
     """Return everything that forbids a downgrade to `target`."""
-    record = snapshot.record
-    if record is None or record.acting is None:
+    if not is_formed(snapshot):
         return [
             Obstacle(
                 Rule.FORMING,
@@ -61,6 +60,7 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
                 "peerupgrade why shows what blocks it",
             )
         ]
+    record = snapshot.record
     if not snapshot.verified:
         return [
             Obstacle(
@@ -148,9 +148,8 @@ def _member_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]
             )
 
 
-def _record_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]:
+def _record_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
     record = snapshot.record
-    assert record is not None
     for name, view in sorted(snapshot.whole_collections.items()):
         for format_, number in sorted(view.counts.items()):
             if not _can_read(record, format_, target):
@@ -212,7 +211,7 @@ def request_downgrade(
     """
     target, record = command.version, snapshot.record
     check_obstacles(requested_obstacles(record) or obstacles(snapshot, target))
-    assert record is not None
+    assert has_formed(record), "otherwise there was an obstacle"
     requested = Downgrade(target, command.by, command.reason, snapshot.now_ms, rollout=rollout)
     kind = f"{HistoryKind.DOWNGRADE_TO} {target}"
     return SetDowngrade(record.revision, requested, kind, command.by, command.reason)
@@ -253,14 +252,13 @@ def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) 
     )
 
 
-def lower_acting(record: ClusterRecord, target: Version, now_ms: int) -> ClusterRecord:
+def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterRecord:
     """Return the record with a lower acting version that is held; `now_ms`: the store's clock.
 
     A rollout of this version needs no hold, so the next upgrade is not held back after it.
     """
     requested = record.downgrade
     assert requested is not None
-    assert record.data is not None
     lowered = replace(  # mutant: R22d
         record,
         acting=target,

@@ -39,7 +39,7 @@ def next_level(snapshot: Snapshot) -> int | None:
     record = snapshot.record
     if record is None or not _is_idle(record):
         return None
-    if not _speaks_higher_level(snapshot) or level_laggards(snapshot):  # mutant: R36c
+    if not _speaks_higher_level(snapshot, record) or level_laggards(snapshot):  # mutant: R36c
         return None
     return record.level + 1
 
@@ -47,7 +47,7 @@ def next_level(snapshot: Snapshot) -> int | None:
 def level_laggards(snapshot: Snapshot) -> list[str]:
     """List the members that may still use the previous level, if they alone delay the next one."""
     record = snapshot.record
-    if record is None or not _speaks_higher_level(snapshot):
+    if record is None or not _speaks_higher_level(snapshot, record):
         return []
     return [
         member.id
@@ -56,10 +56,9 @@ def level_laggards(snapshot: Snapshot) -> list[str]:
     ]
 
 
-def _speaks_higher_level(snapshot: Snapshot) -> bool:
-    assert snapshot.record is not None
+def _speaks_higher_level(snapshot: Snapshot, record: ClusterRecord) -> bool:
     highest = min((one.highest_level for one in snapshot.members.values()), default=0)
-    return highest > snapshot.record.level
+    return highest > record.level
 
 
 def _is_idle(record: ClusterRecord) -> bool:

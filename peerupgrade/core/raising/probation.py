@@ -18,16 +18,14 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.record import ClusterRecord, Probation
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Probation
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.member_reasons import not_withdrawn
 
 
-def begin_probation(record: ClusterRecord, snapshot: Snapshot, now_ms: int) -> ClusterRecord:
+def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> ClusterRecord:
     """Return the record with which the provisional behaviour begins."""
-    assert record.acting is not None
-    assert record.floor is not None
     newer = {
         format_.text
         for member in snapshot.members.values()

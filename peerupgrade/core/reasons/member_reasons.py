@@ -10,7 +10,7 @@ from peerupgrade.core.model.member import (
     health_text,
 )
 from peerupgrade.core.model.names import join_names
-from peerupgrade.core.model.record import ClusterRecord, Repartition
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartition
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
@@ -76,10 +76,9 @@ def below_acting(record: ClusterRecord, member: Member) -> Blocker:
 
 
 @reason("Install the version that comes in between.", Trait.MEMBER)
-def too_new(record: ClusterRecord, member: Member) -> Blocker:
+def too_new(record: FormedRecord, member: Member) -> Blocker:
     """The installed version cannot work at the acting version."""
-    assert record.acting is not None
-    oldest = min(record.acting, record.data or record.acting)
+    oldest = min(record.acting, record.data)
     return Blocker(
         too_new.code,
         member.id,

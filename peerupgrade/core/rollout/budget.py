@@ -8,7 +8,11 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.service import is_unconfirmed, is_unhealthy
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting
+from peerupgrade.core.model.snapshot import (
+    RolloutSnapshot,
+    Snapshot,
+    is_below_acting,
+)
 from peerupgrade.core.rollout.members import (
     impaired_names,
     is_rolling_back,
@@ -19,7 +23,7 @@ from peerupgrade.core.rollout.stages import upgrades_left
 
 
 def down_and_budget(
-    snapshot: Snapshot, member: Member, unreachable: Collection[str] = ()
+    snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
 ) -> tuple[frozenset[str], int]:
     """Return the members that count as down for the rollout, and how many may be.
 
@@ -27,9 +31,7 @@ def down_and_budget(
     when it grants a slot.
     """
     record = snapshot.record
-    assert record is not None
     rollout = record.rollout
-    assert rollout is not None
     down = set(names_in_turn(snapshot))
     down |= {node_id for node_id in unreachable if node_id in snapshot.members}
     budget = rollout_budget(snapshot)
@@ -43,7 +45,9 @@ def down_and_budget(
     return frozenset(down), budget
 
 
-def slot_budget(snapshot: Snapshot, member: Member, unreachable: Collection[str] = ()) -> int:
+def slot_budget(
+    snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
+) -> int:
     """Return the budget to send with this member's request for a slot.
 
     It is reduced by members that count as down here but not in the store.
@@ -67,11 +71,9 @@ def has_too_many_failures(rollout: Rollout) -> bool:
     return len(rollout.failed) > rollout.strategy.failures  # mutant: health spent
 
 
-def rollout_budget(snapshot: Snapshot) -> int:
+def rollout_budget(snapshot: RolloutSnapshot) -> int:
     """Return how many members may be down at the same time."""
     record = snapshot.record
-    assert record is not None
-    assert record.rollout is not None
     return record.rollout.strategy.budget_for(len(snapshot.members))
 
 

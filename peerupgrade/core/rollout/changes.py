@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -11,7 +12,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.errors import RefusedError, UnknownMemberError
 
 _OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
@@ -89,10 +90,10 @@ def lift_pause_of(rollout: Rollout, node: str) -> Rollout:
     return replace(rollout, pause=None) if its else rollout
 
 
-def with_rollout(snapshot: Snapshot, rollout: Rollout) -> Snapshot:
+def with_rollout(snapshot: FormedSnapshot, rollout: Rollout) -> RolloutSnapshot:
     """Return the snapshot as if this rollout had begun."""
-    assert snapshot.record is not None
-    return snapshot.updated(record=replace(snapshot.record, rollout=rollout))
+    begun = snapshot.updated(record=replace(snapshot.record, rollout=rollout))
+    return cast("RolloutSnapshot", begun)
 
 
 def leave_out(snapshot: Snapshot, rollout: Rollout, names: Collection[str]) -> Rollout:

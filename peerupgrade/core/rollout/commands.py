@@ -23,12 +23,18 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.names import join_names, sort_naturally
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule, rule_text
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import (
+    FormedSnapshot,
+    RolloutSnapshot,
+    Snapshot,
+    has_rollout,
+    is_formed,
+)
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.bake import EndBake, end_bake
 from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgrade
@@ -195,13 +201,13 @@ def apply_command(
         return change_freezes(snapshot, command)
     if isinstance(command, ChangePartitions):
         return change_partitions(snapshot, command)
-    record = snapshot.record
-    if record is None or record.acting is None:
+    if not is_formed(snapshot):
         raise RefusedError(
             rule_text(Rule.FORMING),
             rule=Rule.FORMING,
             hint="peerupgrade why shows what blocks it",
         )
+    record = snapshot.record
     if isinstance(command, StartRollout):
         rollout, kind = (
             _start(snapshot, record, command),
@@ -209,16 +215,16 @@ def apply_command(
         )
     elif isinstance(command, StartTask):
         rollout, kind = _start_task(snapshot, record, command), f"{HistoryKind.TASK} {command.task}"
-    elif record.rollout is None:
-        rollout, kind = _roll_back_ended(snapshot, record, command), HistoryKind.ROLLED_BACK
+    elif has_rollout(snapshot):
+        rollout, kind = _change(snapshot, snapshot.record.rollout, command)
     else:
-        rollout, kind = _change(snapshot, record.rollout, command)
+        rollout, kind = _roll_back_ended(snapshot, record, command), HistoryKind.ROLLED_BACK
     return SetRollout(record.revision, rollout, kind, command.by, command.reason)
 
 
 def _roll_back_ended(
-    snapshot: Snapshot,
-    record: ClusterRecord,
+    snapshot: FormedSnapshot,
+    record: FormedRecord,
     command: _RolloutCommand,
 ) -> Rollout:
     """Resume the last rollout as a rollback. No other command applies to an ended rollout."""
@@ -250,7 +256,7 @@ def _as_rollback(
     return roll_back_all(Rollout(last.id, last.version, command.by, command.reason, now_ms))
 
 
-def _rollback_hint(snapshot: Snapshot, record: ClusterRecord) -> str:
+def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
     """Suggest a rollback if the last rollout has left its version on only some nodes."""
     last = record.rollout_end
     if last is None:
@@ -280,11 +286,10 @@ def _check_idle(record: ClusterRecord) -> None:
         )
 
 
-def _start_task(snapshot: Snapshot, record: ClusterRecord, command: StartTask) -> Rollout:
+def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTask) -> Rollout:
     _check_idle(record)
     require_level(snapshot, _TASK_LEVEL, "tasks")
     require_level(snapshot, *command.strategy.needs_level())
-    assert record.acting is not None
     rollout = Rollout(record.next_id, record.acting, command.by, command.reason, snapshot.now_ms)
     rollout = replace(rollout, strategy=command.strategy, task=command.task)
     check_has_effect(rollout, changes_of(command.strategy))
@@ -296,11 +301,9 @@ def _start_task(snapshot: Snapshot, record: ClusterRecord, command: StartTask) -
     return rollout
 
 
-def _start(snapshot: Snapshot, record: ClusterRecord, command: StartRollout) -> Rollout:
+def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout) -> Rollout:
     version = command.version
     _check_idle(record)
-    assert record.acting is not None
-    assert record.floor is not None
     if version < record.floor:
         raise RefusedError(
             f"the cluster acts at {record.floor}, which is newer than {version}",
@@ -348,7 +351,7 @@ def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
     return replace(rollout, prepare_only=True)
 
 
-def new_rollout(snapshot: Snapshot, record: ClusterRecord, command: StartRollout) -> Rollout:
+def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout) -> Rollout:
     """Create the rollout for a command, whether it may start or not.
 
     If the last rollout has left a newer version on some nodes, and all others have the requested
@@ -366,7 +369,7 @@ def new_rollout(snapshot: Snapshot, record: ClusterRecord, command: StartRollout
 
 
 def _rollback_to(
-    snapshot: Snapshot, record: ClusterRecord, command: StartRollout
+    snapshot: FormedSnapshot, record: ClusterRecord, command: StartRollout
 ) -> Rollout | None:
     version, members = command.version, snapshot.members.values()
     last = record.rollout_end
@@ -396,7 +399,9 @@ def _check_supported(
         raise RefusedError(message, rule=rule, hint=hint)
 
 
-def _change(snapshot: Snapshot, rollout: Rollout, command: _RolloutCommand) -> tuple[Rollout, str]:
+def _change(
+    snapshot: RolloutSnapshot, rollout: Rollout, command: _RolloutCommand
+) -> tuple[Rollout, str]:
     is_aborted = rollout.phase is RolloutPhase.ABORTED
     if is_aborted and not isinstance(command, AbortRollout | SkipNode | RetryNode):
         raise _already_aborted(rollout)
@@ -466,7 +471,9 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
     return left
 
 
-def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple[Rollout, str]:
+def _abort(
+    snapshot: FormedSnapshot, rollout: Rollout, command: AbortRollout
+) -> tuple[Rollout, str]:
     if command.rollback and not rollout.kind.can_be_rolled_back:
         raise RefusedError(
             f"{rollout.title} cannot be rolled back",
@@ -474,7 +481,6 @@ def _abort(snapshot: Snapshot, rollout: Rollout, command: AbortRollout) -> tuple
             hint="to end it: peerupgrade upgrade abort",
         )
     if command.rollback:
-        assert snapshot.record is not None
         keep = _not_restorable(snapshot, snapshot.record, rollout)
         back = roll_back_all(rollout, now=command.now, keep=keep)
         if back == rollout:
@@ -503,7 +509,7 @@ def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
     )
 
 
-def _not_restorable(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> tuple[str, ...]:
+def _not_restorable(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) -> tuple[str, ...]:
     """Return the members that keep the new version, because they had one below the acting version.
 
     Raises:
@@ -527,7 +533,7 @@ def _not_restorable(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout)
     return tuple(sort_naturally(behind))
 
 
-def _resume(snapshot: Snapshot, rollout: Rollout) -> Rollout:
+def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
     if rollout.pause is None and completed_stage(snapshot, rollout) is not None:
         return begin_next_stage(snapshot, rollout)
     if rollout.pause is None:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.rules import Rule
@@ -62,8 +62,7 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
     """
     check_obstacles(rollout_obstacles(snapshot, command))
     record = snapshot.record
-    assert record is not None
-    assert record.acting is not None
+    assert has_formed(record), "otherwise there was an obstacle"
     rollout = new_downgrade(snapshot, record, command)
     if rollout.version < record.acting and _prepares_first(snapshot, record, rollout):
         rollout = replace(rollout, lowers_later=True)

@@ -7,10 +7,10 @@ import dataclasses
 from msgspec.structs import replace
 
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.record import ClusterRecord, Downgrade
+from peerupgrade.core.model.record import ClusterRecord, Downgrade, FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.raising.blockers import has_raise_ahead, has_settled, is_switch_refused
 from peerupgrade.core.rollout.decisions import changed, for_history
@@ -27,10 +27,9 @@ from peerupgrade.core.rollout.progress import outcome
 from peerupgrade.core.rollout.timing import is_baking
 
 
-def end_phase(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return what follows the rollout's phase, once it is over. No node may have a turn."""
     record = snapshot.record
-    assert record is not None
     match rollout.phase:
         case RolloutPhase.PREPARING:
             return _after_preparing(snapshot, record, rollout, now_ms)
@@ -49,7 +48,7 @@ def end_phase(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | N
 
 
 def _after_preparing(
-    snapshot: Snapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
+    snapshot: RolloutSnapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
 ) -> Decision | None:
     """Ask for the lower acting version, once every member has the older release ready (R45)."""
     if rollout.pause is not None or record.downgrade is not None:
@@ -65,7 +64,7 @@ def _after_preparing(
     return Decision(DecisionKind.PREPARING, replace(record, downgrade=requested), why)
 
 
-def _has_run(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> bool:
+def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
     """True if nothing is left to do, and no pause or bake time holds the acting version."""
     match rollout.kind:
         case RolloutKind.PREPARATION:
@@ -74,7 +73,7 @@ def _has_run(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> bool:
             return _are_all_well(snapshot, rollout) and not is_baking(snapshot, now_ms)
 
 
-def _are_all_well(snapshot: Snapshot, rollout: Rollout) -> bool:
+def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
     """True if no member is pending or has failed after its upgrade, and nothing is paused."""
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
@@ -97,7 +96,7 @@ def _begin_probation(
 
 
 def _after_probation(
-    snapshot: Snapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
+    snapshot: RolloutSnapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
 ) -> Decision | None:
     """End the rollout once the acting version has risen.
 
@@ -112,9 +111,8 @@ def _after_probation(
     return changed(DecisionKind.ROLLOUT_ADJUSTED, record, released, f"{names}: rollback over")
 
 
-def _end(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision:
+def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     record = snapshot.record
-    assert record is not None
     why_held = _reason_to_hold(snapshot, record, rollout)
     if why_held and record.hold is None and has_raise_ahead(snapshot):  # mutant: R41 end
         record = replace(record, hold=Hold(rollout.by, why_held, now_ms))
@@ -126,9 +124,8 @@ def _end(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision:
     return Decision(DecisionKind.ROLLOUT_ENDED, replace(record, rollout=None, **last), how)
 
 
-def _reason_to_hold(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> str:
+def _reason_to_hold(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) -> str:
     """Explain why the acting version must not rise just because the rollout ends; "" if it may."""
-    assert record.acting is not None
     match rollout.kind:
         case RolloutKind.DOWNGRADE:
             if rollout.version >= record.acting:

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import FormedRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
@@ -23,7 +23,12 @@ from peerupgrade.core.model.service import (
     is_unhealthy,
     may_be_unhealthy,
 )
-from peerupgrade.core.model.snapshot import Snapshot, once_for_each
+from peerupgrade.core.model.snapshot import (
+    RolloutSnapshot,
+    Snapshot,
+    has_rollout,
+    once_for_each,
+)
 from peerupgrade.core.model.versions import Version
 
 _LABEL, _LAST = "upgrade", "last"
@@ -87,15 +92,14 @@ def unfinished_names(snapshot: Snapshot) -> frozenset[str]:
 
 
 def _by_place(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
-    if snapshot.record is None or snapshot.record.rollout is None:
+    if not has_rollout(snapshot):
         return {}
     return groups.grouped(snapshot, _place, groups.record_without_turns(snapshot))
 
 
-def _place(record: ClusterRecord, member: Member) -> tuple[Any, ...] | None:
+def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
     """Sort key of a member that needs a turn; None if it needs none, or is left out."""
     rollout = record.rollout
-    assert rollout is not None
     rolls_back_alone = member.id in rollout.rolling_back_set
     is_left_out = member.id in rollout.skipped_set and not rolls_back_alone
     if is_left_out or not needs_turn(record, rollout, member):
@@ -117,7 +121,7 @@ def is_rolling_back(rollout: Rollout, member: Member) -> bool:
     return rollout.phase is RolloutPhase.ROLLING_BACK or member.id in rollout.rolling_back_set
 
 
-def needs_turn(record: ClusterRecord, rollout: Rollout, member: Member) -> bool:
+def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     """True if the member does not have the version yet that the rollout installs on it.
 
     A task has to begin on every member.
@@ -130,7 +134,6 @@ def needs_turn(record: ClusterRecord, rollout: Rollout, member: Member) -> bool:
         case RolloutKind.RESTART | RolloutKind.TASK:
             return not _is_in(rollout, member.turn_progress)
         case RolloutKind.DOWNGRADE:
-            assert record.acting is not None
             may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
             return may_serve and member.installed > rollout.version
         case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
@@ -231,9 +234,8 @@ def upgraded_names(snapshot: Snapshot) -> frozenset[str]:
     return _names_where(snapshot, _is_upgraded) - names_in_turn(snapshot)
 
 
-def _is_upgraded(record: ClusterRecord, member: Member) -> bool:
+def _is_upgraded(record: RolloutRecord, member: Member) -> bool:
     rollout = record.rollout
-    assert rollout is not None
     return (
         is_work_of(rollout, member.turn_progress)
         and member.installed.satisfies(rollout.version)
@@ -242,16 +244,16 @@ def _is_upgraded(record: ClusterRecord, member: Member) -> bool:
 
 
 def _names_where(
-    snapshot: Snapshot, test: Callable[[ClusterRecord, Member], bool]
+    snapshot: Snapshot, test: Callable[[RolloutRecord, Member], bool]
 ) -> frozenset[str]:
     """Return the members that pass a test about the rollout; none if there is no rollout."""
-    if snapshot.record is None or snapshot.record.rollout is None:
+    if not has_rollout(snapshot):
         return frozenset()
     return groups.names_where(snapshot, test, groups.record_without_turns(snapshot))
 
 
 def failed_after_upgrade(
-    snapshot: Snapshot, failed: Collection[str] = ()
+    snapshot: RolloutSnapshot, failed: Collection[str] = ()
 ) -> list[tuple[Member, str]]:
     """List upgraded members that have become unhealthy or unreachable, with the reason."""
     troubled = groups.names_where(snapshot, is_unhealthy).union(failed)
@@ -263,8 +265,6 @@ def failed_after_upgrade(
         health, how = member.health, "became unreachable"
         if health is not None and is_unhealthy(member):
             how = f"is unhealthy: {health.note}"
-        assert snapshot.record is not None
-        assert snapshot.record.rollout is not None
         what = snapshot.record.rollout.result_text(member.installed)
         found.append((member, f"{member.id} {what}, and {how}"))
     return found
@@ -289,9 +289,8 @@ def members_not_back(snapshot: Snapshot) -> list[Member]:
     return groups.by_name(snapshot, _names_where(snapshot, _is_not_back) - names_in_turn(snapshot))
 
 
-def _is_not_back(record: ClusterRecord, member: Member) -> bool:
+def _is_not_back(record: RolloutRecord, member: Member) -> bool:
     rollout = record.rollout
-    assert rollout is not None
     return (
         is_work_of(rollout, member.turn_progress)
         and member.id not in rollout.skipped_set
@@ -310,10 +309,9 @@ def nodes_left(snapshot: Snapshot) -> str:
 
 
 def passed_by_raise(
-    record: ClusterRecord, rollout: Rollout, members: Collection[Member]
+    record: FormedRecord, rollout: Rollout, members: Collection[Member]
 ) -> tuple[Member, Version] | None:
     """Find a member whose previous version is now below the acting version."""
-    assert record.acting is not None
     for member in members:
         earlier = version_before(rollout, member)
         if earlier is not None and earlier < record.acting:  # mutant: health risen

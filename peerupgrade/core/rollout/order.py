@@ -7,11 +7,17 @@ from itertools import chain, islice, takewhile
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import is_unconfirmed, is_unhealthy
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, once_for_each
+from peerupgrade.core.model.snapshot import (
+    RolloutSnapshot,
+    Snapshot,
+    has_rollout,
+    is_below_acting,
+    once_for_each,
+)
 from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
@@ -42,10 +48,11 @@ def next_members(
 
 @once_for_each
 def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) -> list[Member]:
-    candidates, record = _candidates(snapshot, now_ms, unreachable), snapshot.record
+    candidates = _candidates(snapshot, now_ms, unreachable)
     first = next(candidates, None)
-    if first is None or record is None or record.rollout is None:
+    if first is None or not has_rollout(snapshot):
         return []
+    record = snapshot.record
     known, budget = down_and_budget(snapshot, first, unreachable)
     if len(known) >= budget:  # mutant: R29v
         return []
@@ -63,10 +70,9 @@ def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) 
     return found
 
 
-def companions(record: ClusterRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
+def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
     """Yield the waiting members that may be taken down while `first` is down, budget permitting."""
     rollout = record.rollout
-    assert rollout is not None
     zone = batch_zone(rollout, first)
     in_zone = (member for member in waiting if batch_zone(rollout, member) == zone)
     return takewhile(lambda member: not _goes_alone(record, member), in_zone)
@@ -77,9 +83,8 @@ def batch_zone(rollout: Rollout, member: Member) -> str:
     return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
-def _budget_kind(record: ClusterRecord, member: Member) -> tuple[bool, bool, bool]:
+def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, bool]:
     """Return what `down_and_budget` distinguishes."""
-    assert record.rollout is not None
     rolls_back = is_rolling_back(record.rollout, member)
     return rolls_back, is_unhealthy(member), is_below_acting(record, member)
 
@@ -105,12 +110,11 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
     be what repairs it. While its health is only unclear, it is not upgraded. This does not apply to
     rollbacks, nor to members below the acting version, which need the upgrade to operate at all.
     """
-    record = snapshot.record
-    if record is None or record.rollout is None:
+    if not has_rollout(snapshot):
         return
+    record = snapshot.record
     if record.rollout.phase is RolloutPhase.ABORTED:
         return
-    assert record.floor is not None
     rollout, floor = record.rollout, record.floor
     # mutant: S25
     upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(
@@ -168,11 +172,9 @@ def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool
     return is_healthy(member.health) or does_not_recover or is_below_acting(record, member)
 
 
-def _may_upgrade_now(snapshot: Snapshot, now_ms: int) -> bool:
+def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
     """True unless a pause, time or unhealthy node delays upgrades; rollbacks do not wait."""
     record = snapshot.record
-    assert record is not None
-    assert record.rollout is not None
     rollout = record.rollout
     if rollout.pause is not None or has_too_many_failures(rollout):
         return False

@@ -21,10 +21,15 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState
 from peerupgrade.core.model.service import is_unconfirmed
-from peerupgrade.core.model.snapshot import Snapshot, is_below_acting, once_for_each
+from peerupgrade.core.model.snapshot import (
+    RolloutSnapshot,
+    Snapshot,
+    is_below_acting,
+    once_for_each,
+)
 from peerupgrade.core.rollout.members import (
     is_rolling_back,
     parse_id,
@@ -46,21 +51,20 @@ def has_prepared(rollout: Rollout, member: Member) -> bool:
 
 
 @once_for_each
-def unprepared_names(snapshot: Snapshot) -> frozenset[str]:
+def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
     """Return the members that must still prepare, of those that wait for their upgrade."""
     unprepared = groups.names_where(snapshot, _must_prepare, groups.record_without_turns(snapshot))
     return unprepared and unprepared & pending_names(snapshot)
 
 
-def _must_prepare(record: ClusterRecord, member: Member) -> bool:
+def _must_prepare(record: RolloutRecord, member: Member) -> bool:
     rollout = record.rollout
-    assert rollout is not None
     if rollout.kind.keeps_versions or is_rolling_back(rollout, member):
         return False
     return not has_prepared(rollout, member)
 
 
-def due_to_prepare(snapshot: Snapshot, unreachable: Collection[str]) -> frozenset[str]:
+def due_to_prepare(snapshot: RolloutSnapshot, unreachable: Collection[str]) -> frozenset[str]:
     """Return the members that must still prepare, and can."""
     unprepared = unprepared_names(snapshot)
     if not unprepared:
@@ -89,16 +93,14 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 
 
 def next_preparations(
-    snapshot: Snapshot, now_ms: int, unreachable: Collection[str]
+    snapshot: RolloutSnapshot, now_ms: int, unreachable: Collection[str]
 ) -> tuple[Turn, ...]:
     """Return the preparations that should be under way; arguments as for `rollout_decision`.
 
     Failed ones stay. They count, so a version that nobody can get is tried on a few members only.
     """
     record = snapshot.record
-    assert record is not None
     rollout = record.rollout
-    assert rollout is not None
     due = due_to_prepare(snapshot, unreachable) if rollout.phase.goes_forward else frozenset()
     kept = tuple(turn for turn in rollout.preparing if turn.node in due)
     others = due.difference(turn.node for turn in kept)

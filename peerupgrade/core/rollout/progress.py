@@ -9,10 +9,10 @@ from math import ceil
 from msgspec import Struct
 
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.stages import parse_stages
 from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.members import (
@@ -52,9 +52,9 @@ class RolloutView(Struct, frozen=True):
 
 def rollout_view(snapshot: Snapshot) -> RolloutView | None:
     """Return the progress of the current rollout; None if there is none."""
-    record = snapshot.record
-    if record is None or record.rollout is None:
+    if not has_rollout(snapshot):
         return None
+    record = snapshot.record
     rollout = record.rollout
     members = sorted(
         snapshot.members.values(),
@@ -67,7 +67,7 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
     return RolloutView(rollout, parts, done, remaining_s)
 
 
-def _remaining_s(snapshot: Snapshot, rollout: Rollout, waiting: int) -> float | None:
+def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> float | None:
     """Estimate how long the rollout takes from now on, without pauses and closed windows.
 
     None before the first node upgrade has ended.
@@ -92,9 +92,9 @@ def _remaining_s(snapshot: Snapshot, rollout: Rollout, waiting: int) -> float | 
 
 def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
     """Count the members by their state in the current rollout; None if there is none."""
-    record = snapshot.record
-    if record is None or record.rollout is None:
+    if not has_rollout(snapshot):
         return None
+    record = snapshot.record
     rollout, members = record.rollout, snapshot.members
     waiting, in_turn = pending_names(snapshot), names_in_turn(snapshot) & members.keys()
     left_out = (rollout.skipped_set & members.keys()) - waiting - in_turn
@@ -104,7 +104,7 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
 
 
 def _part(
-    record: ClusterRecord, rollout: Rollout, member: Member, waiting: Collection[str]
+    record: FormedRecord, rollout: Rollout, member: Member, waiting: Collection[str]
 ) -> MemberProgress:
     turn, progress = rollout.turn_of(member.id), member.turn_progress
     if turn is not None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import TakeSlot
 from peerupgrade.core.model.names import join_names, sort_naturally
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.service import Service, service_of
 from peerupgrade.core.model.snapshot import Snapshot
@@ -35,7 +36,7 @@ def with_budget_left(
         return request  # the store has the answer
     if service_of(record, member) in _CERTAINLY_DOWN or request.id in unreachable:
         return request  # nothing gets worse, and this is how it is repaired
-    reasons = _reasons_for_being_down(snapshot, unreachable)
+    reasons = _reasons_for_being_down(snapshot, record, unreachable)
     reasons.pop(request.id, None)
     only_known_here = reasons.keys() - members_down_in_store(snapshot)
     if not only_known_here:
@@ -51,12 +52,13 @@ def with_budget_left(
     return replace(request, budget=request.budget - len(only_known_here))
 
 
-def _reasons_for_being_down(snapshot: Snapshot, unreachable: Collection[str]) -> dict[str, str]:
+def _reasons_for_being_down(
+    snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
+) -> dict[str, str]:
     """Return why each member counts towards a budget, in words that follow its name."""
-    assert snapshot.record is not None
     reasons = {}
     for name, member in snapshot.members.items():
-        service = service_of(snapshot.record, member)
+        service = service_of(record, member)
         if service is not Service.SERVING:
             reasons[name] = service.value
         elif name in unreachable or member.has_lease_ended(snapshot.now_ms):

@@ -14,7 +14,7 @@ from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.member import MembershipState, Slot, slot_owner
 from peerupgrade.core.model.rollout import Turn
 from peerupgrade.core.model.service import is_unconfirmed
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.rollout.budget import members_down_in_store, rollout_budget, slot_budget
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.turns import goes_down, is_over
@@ -46,8 +46,9 @@ def slot_request(
         first = returned[0]
         alike = (one.id for one in returned[1:] if replace(one, id=first.id) == first)
         return replace(first, others=tuple(alike))
-    if rollout is None:
+    if not has_rollout(snapshot):
         return None
+    rollout = snapshot.record.rollout
     for turn in turns.values():  # whose slot the store has lost
         if not has_slot(snapshot, turn.node) and goes_down(snapshot.members.get(turn.node), turn):
             return TakeSlot(turn.node, mine, rollout_budget(snapshot), revision=record.revision)

@@ -26,7 +26,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
 from peerupgrade.core.rollout.changes import (
@@ -82,11 +82,10 @@ def rollout_decision(
         unreachable: members that gossip cannot reach.
         failed: those of them that gossip counts as failed.
     """
-    record = snapshot.record
-    if record is None or record.rollout is None or not snapshot.verified:
+    if not has_rollout(snapshot) or not snapshot.verified:
         return None
+    record = snapshot.record
     rollout = record.rollout
-    assert record.acting is not None
     handled = _handle_failed_after_upgrade(snapshot, now_ms, failed)
     handled = handled or _prepare(snapshot, rollout, now_ms, unreachable)
     if handled is not None:  # mutant: health after
@@ -137,11 +136,10 @@ def rollout_decision(
 
 
 def _prepare(
-    snapshot: Snapshot, rollout: Rollout, now_ms: int, unreachable: Collection[str]
+    snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, unreachable: Collection[str]
 ) -> Decision | None:
     """Let further members prepare, and handle failed preparations."""
     record = snapshot.record
-    assert record is not None
     preparing = next_preparations(snapshot, now_ms, unreachable)
     for turn in failed_preparations(snapshot, rollout):
         step = _handle_failure(snapshot, rollout, turn, now_ms) if turn in preparing else None
@@ -153,10 +151,9 @@ def _prepare(
     return changed(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
 
 
-def _end_turns(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Remove the turns that are over; estimates are based on those that needed no operator."""
     members, record = snapshot.members, snapshot.record
-    assert record is not None
     over = [  # mutant: R29u
         turn
         for turn in rollout.turns
@@ -179,11 +176,10 @@ def _end_turns(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | 
 
 
 def _handle_failure(
-    snapshot: Snapshot, rollout: Rollout, turn: Turn, now_ms: int
+    snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, now_ms: int
 ) -> Decision | None:
     """Handle a failed node upgrade: roll back, leave the node out if allowed, or pause."""
     record, member = snapshot.record, snapshot.members[turn.node]
-    assert record is not None
     why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
     progress = turn_progress(member, turn)
     if progress is not None and progress.is_undoing:
@@ -205,13 +201,11 @@ def _handle_failure(
 
 
 def _handle_failed_after_upgrade(
-    snapshot: Snapshot, now_ms: int, failed: Collection[str]
+    snapshot: RolloutSnapshot, now_ms: int, failed: Collection[str]
 ) -> Decision | None:
     """Handle an upgraded member that became unreachable, or has been unhealthy for a while."""
     record = snapshot.record
-    assert record is not None
     rollout = record.rollout
-    assert rollout is not None
     on_probation = rollout.phase is RolloutPhase.PROBATION
     found = [  # mutant: turn moment
         (member, why)
@@ -229,10 +223,11 @@ def _handle_failed_after_upgrade(
     return paused_by(record, rollout, member.id, why, now_ms)
 
 
-def _roll_back(snapshot: Snapshot, rollout: Rollout, member: Member, why: str) -> Decision | None:
+def _roll_back(
+    snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str
+) -> Decision | None:
     """Roll back one member or all; None if the strategy does not ask for it, or it is too late."""
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
-    assert record is not None
     if not rollout.kind.can_be_rolled_back:
         return None
     members = changed_members(snapshot, rollout) if wanted is OnUnhealthy.ALL else [member]
@@ -256,9 +251,8 @@ def _leave_out(
     return replace(skipped, failed=tuple(dict.fromkeys((*rollout.failed, node))))
 
 
-def _pause_for_review(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     record, strategy = snapshot.record, rollout.strategy
-    assert record is not None
     have = len(upgraded_names(snapshot))
     all_have = not canaries_left(snapshot, rollout) or (have > 0 and not pending_names(snapshot))
     if strategy.canary and rollout.pause is None and all_have:
@@ -275,10 +269,9 @@ def _pause_for_review(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Deci
     return None
 
 
-def _end_stage(snapshot: Snapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Begin the next stage, or pause before it if the strategy has no time for this one."""
     stage, record = completed_stage(snapshot, rollout), snapshot.record
-    assert record is not None
     # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):
         return None
