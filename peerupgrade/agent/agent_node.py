@@ -13,6 +13,7 @@ from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.output.output_log import OUTPUT_LOG
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
     ProgramChanged,
@@ -201,9 +202,9 @@ class AgentNode(Node):
         await self.kill()
         return deadline_s
 
-    def log_event(self, event: EventName, detail: str) -> None:
+    def log_event(self, event: EventName, detail: str, sentence: str) -> None:
         """Add an event to the log and to the event stream."""
-        self._internals.publish(event, detail)
+        self._internals.publish(Emit(event, detail, sentence))
 
 
 async def read_labels(settings: AgentSettings) -> dict[str, str]:

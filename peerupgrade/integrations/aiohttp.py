@@ -15,6 +15,7 @@ from aiohttp.typedefs import Handler
 
 from peerupgrade.errors import SuspendedError
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.reachable import running_reachable
 
 NODE = web.AppKey("peerupgrade", Node)
 _POLL_S = 0.01
@@ -36,8 +37,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 
     async def run(_: web.Application) -> AsyncIterator[None]:
         node.expect_startup()
-        async with node:
-            await node.serve()
+        async with running_reachable(node):
             starting = asyncio.create_task(report_startup())
             try:
                 yield

@@ -31,6 +31,7 @@ from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.reachable import start_reachable
 
 _FORGET_S = 2.0
 _HEADERS = "peerupgrade_headers"  # argument of every job, and key in its context
@@ -110,8 +111,7 @@ class NodeJobs:
 
     async def _start(self, context: _Context) -> None:
         self._node.expect_startup()
-        await self._node.__aenter__()
-        await self._node.serve()
+        await start_reachable(self._node)
         if self._backlog is not None:
             forget = self._forget_dropped(self._backlog, context["redis"])
             self._forgetting = asyncio.create_task(forget)

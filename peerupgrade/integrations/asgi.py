@@ -14,6 +14,7 @@ from typing import Any, TypeAlias
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.reachable import running_reachable
 
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]
@@ -90,8 +91,8 @@ class NodeMiddleware:
         """Run the node until the event loop ends, and stop it then."""
         try:
             await self._node.start()
-            await self._node.wait_operating()
             await self._node.serve()
+            await self._node.wait_operating()
             starting.set_result(None)
             raise await self._node.wait_ended()
         except PeerUpgradeError as error:
@@ -143,8 +144,7 @@ class _Lifespan:
         self._startup = await self._receive()
         self._node.expect_startup()
         try:
-            async with self._node:
-                await self._node.serve()
+            async with running_reachable(self._node):
                 await self._run_application(app, scope)
         except PeerUpgradeError as error:
             if not self._has_answered:

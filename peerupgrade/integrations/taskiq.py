@@ -44,6 +44,7 @@ from peerupgrade.integrations.backlog import (
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.reachable import start_reachable
 from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
@@ -108,8 +109,7 @@ class NodeMiddleware(TaskiqMiddleware):
     async def startup(self) -> None:
         """Start the node of a worker or scheduler."""
         if self._runs_node:
-            await self._node.__aenter__()
-            await self._node.serve()
+            await start_reachable(self._node)
         if self._backlog and self.sources and not self._forgetting:
             self._forgetting = asyncio.create_task(self._forget_deleted(self._backlog))
 

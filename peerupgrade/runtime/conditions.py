@@ -21,6 +21,7 @@ from peerupgrade.core.refusals import other_store_error, refusal_error, version_
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.failed_start import downgrade_command, late_rollback, stuck_verification
+from peerupgrade.runtime.wait_notice import PATIENCE_S, WaitNotice
 from peerupgrade.runtime.waiters import Waiters, finishes_within
 
 _log = logging.getLogger("peerupgrade")
@@ -45,6 +46,7 @@ class NodeConditions:
         self._waiters = waiters
         self.is_stopping = False
         self._trouble = ""
+        self._notice = WaitNotice(core, cluster)
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait until the node operates, or its program may serve unconfirmed.
@@ -123,7 +125,7 @@ class NodeConditions:
         return self._core.membership.view is not None or self._may_serve()
 
     def log_trouble(self) -> None:
-        """Log once why a program serves unconfirmed or may not serve; it gets no error for that."""
+        """Log once why a program serves unconfirmed or may not serve, or why its node waits."""
         membership, trouble = self._core.membership, ""
         config = membership.config
         if membership.operating is None and config.joins and config.has_own_program:
@@ -137,6 +139,10 @@ class NodeConditions:
         if trouble and trouble != self._trouble and not self.is_stopping:
             _log.warning("%s %s", config.id, trouble)
         self._trouble = trouble
+        if membership.operating is None and config.joins and not (trouble or self.is_stopping):
+            self._notice.check(self._ports.clock.now_s())
+        else:
+            self._notice.end()
 
     def _refusal_error(self, refusal: Refused) -> RefusedError:
         config = self._core.membership.config
@@ -201,9 +207,11 @@ class NodeConditions:
         return True
 
     async def wait_record(
-        self, reached: Callable[[ClusterRecord], bool], timeout_s: float | None
+        self, reached: Callable[[ClusterRecord], bool], goal: str, timeout_s: float | None
     ) -> None:
         """Wait until the newest cluster record that the node has saved meets a condition.
+
+        If that takes a while, the log says so once, with `goal` as the condition in words.
 
         Raises:
             TimeoutError: it took longer.
@@ -213,8 +221,12 @@ class NodeConditions:
             record = self._core.membership.record
             return record is not None and reached(record)
 
-        async with asyncio.timeout(timeout_s):
-            await self._until(holds)
+        notice = asyncio.get_running_loop().call_later(PATIENCE_S, self._notice.tell_awaited, goal)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._until(holds)
+        finally:
+            notice.cancel()
 
     async def wait_ended(self) -> BaseException:
         """Wait until the node cannot continue by itself, and return the reason."""

@@ -317,5 +317,7 @@ class Driver:
 
 def _operating_event(effect: Operate) -> Emit:
     if effect.version is None:
-        return Emit(EventName.SUSPENDED, effect.reason)
-    return Emit(EventName.OPERATES, f"at {effect.version}")
+        sentence = f"This node has stopped serving ({effect.reason})."
+        return Emit(EventName.SUSPENDED, effect.reason, sentence)
+    at = f"at {effect.version}"
+    return Emit(EventName.OPERATES, at, f"This node operates {at}.")

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.api.node_view import NodeEvent
+from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.wording.secrecy import masked
@@ -25,23 +26,18 @@ class Events:
         self.node = node
         self._listeners: set[asyncio.Queue[NodeEvent]] = set()
 
-    def publish(self, event: EventName, detail: str, record: ClusterRecord | None) -> None:
-        """Log an event and send it to all listeners.
-
-        Args:
-            event: what happened.
-            detail: text for operators.
-            record: newest cluster record that the node knows.
-        """
+    def publish(self, emitted: Emit, record: ClusterRecord | None) -> None:
+        """Log an event, and send it to all listeners with the newest record that the node knows."""
+        event = emitted.event
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):
             return
-        detail = masked(detail)
+        detail = masked(emitted.detail)
         revision = record.revision if record is not None else 0
         rollout = record.rollout.id if record is not None and record.rollout is not None else None
         parts = {"node": self.node, "event": str(event), "detail": detail, "revision": revision}
         parts |= {"rollout": rollout} if rollout else {}
-        log.log(level, "%s: %s %s", self.node, event, detail, extra={"event": parts})
+        log.log(level, "%s: %s", self.node, masked(emitted.sentence), extra={"event": parts})
         happened = NodeEvent(unix_ms(), self.node, event, detail, revision)
         for queue in self._listeners:
             if queue.full():

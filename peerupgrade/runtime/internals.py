@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import Input, InstalledChanged
-from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import NodeCore
 from peerupgrade.runtime.conditions import NodeConditions
 from peerupgrade.runtime.driver import Driver, Ports
@@ -108,9 +108,9 @@ class Internals:
         """Give the core of the started node one input, and perform the effects."""
         self.started.driver.feed(event)
 
-    def publish(self, event: EventName, detail: str) -> None:
+    def publish(self, event: Emit) -> None:
         """Add an event to the log and to the event stream."""
-        self._events.publish(event, detail, self.membership.record)
+        self._events.publish(event, self.membership.record)
 
     async def wait_until(self, reached: Callable[[], bool]) -> None:
         """Wait for a condition, which is tested again after each input of the started node."""

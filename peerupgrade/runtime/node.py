@@ -72,6 +72,7 @@ from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.switches import OnActing
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
+from peerupgrade.runtime.reachable import start_reachable
 from peerupgrade.runtime.receivers import Notifying, OnNotification
 from peerupgrade.runtime.serving import serve
 from peerupgrade.runtime.startup import Startup
@@ -297,13 +298,7 @@ class Node(OldNode):
         if self._thread is not None and self._thread.process != os.getpid():
             self._leave_parent()
 
-        async def start() -> None:
-            async with AsyncExitStack() as stack:
-                await stack.enter_async_context(self)
-                await self.serve()
-                stack.pop_all()
-
-        self._thread = NodeThread(start)
+        self._thread = NodeThread(partial(start_reachable, self))
 
     def stop_thread(self) -> None:
         """Stop the node of `start_in_thread`, in a process that runs no exit handlers."""
@@ -395,17 +390,23 @@ class Node(OldNode):
             parts.driver.feed(SetAway(True))
         if not await finishes_within(self._application.guards.drained(None), timeout_s):
             oldest = self._application.guards.oldest(None, self.settings.name)
-            log.warning("operations still run after %.0f s: %s", timeout_s, oldest)
+            log.warning(
+                "%s: This node stops although operations still run after %.0f s (stop_timeout_s)."
+                " The oldest is %s.",
+                *(self.settings.name, timeout_s, oldest),
+            )
         parts.driver.feed(Stop(leave))
         if membership.config.ephemeral or membership.config.linger_ms:
             await finishes_within(parts.driver.wait_stopped(), _HURRIED_STOP_S)
             if membership.store_failed_s is not None:
-                log.info("%s: the store is down, so it stops without leaving", self.settings.name)
+                log.info(
+                    "%s: The store is down, so this node stops without leaving.", self.settings.name
+                )
                 return
         if not await finishes_within(parts.driver.wait_stopped(), max(1.0, deadline_s - now_s())):
             log.warning(
-                "%s: the store did not confirm the stop, so the node is still a member and holds"
-                " back upgrades: start it again, or run: peerupgrade exclude %s --confirm-stopped",
+                "%s: The store did not confirm the stop, so the node is still a member and holds"
+                " back upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped",
                 self.settings.name,
                 self.settings.name,
             )
@@ -646,7 +647,7 @@ class Node(OldNode):
         def is_settled(record: ClusterRecord) -> bool:
             return record.acting is not None and record.acting >= wanted and record.is_settled
 
-        await self._wait_record(is_settled, timeout_s)
+        await self._wait_record(is_settled, f"every member operates at {wanted}", timeout_s)
 
     async def wait_migrated(self, version: str, timeout_s: float | None = None) -> None:
         """Wait until all shared data is in the format of `version` or a newer one.
@@ -659,15 +660,15 @@ class Node(OldNode):
         def is_migrated(record: ClusterRecord) -> bool:
             return record.data is not None and record.data >= wanted
 
-        await self._wait_record(is_migrated, timeout_s)
+        await self._wait_record(is_migrated, f"all data is migrated to {wanted}", timeout_s)
 
     async def _wait_record(
-        self, reached: Callable[[ClusterRecord], bool], timeout_s: float | None
+        self, reached: Callable[[ClusterRecord], bool], goal: str, timeout_s: float | None
     ) -> None:
         record = self._parts.core.membership.record
         if record is None or not reached(record):
             self.startup_done()  # or the startup would wait for itself
-        await self._inside(self._parts.conditions.wait_record(reached, timeout_s))
+        await self._inside(self._parts.conditions.wait_record(reached, goal, timeout_s))
 
     async def wait_ended(self) -> BaseException:
         """Wait until the node has failed or was excluded, and return the error."""
@@ -890,7 +891,7 @@ class Node(OldNode):
             assert self._started is not None
             record = self._started.core.membership.record
             for event in emitted:
-                self._events.publish(event.event, event.detail, record)
+                self._events.publish(event, record)
             if has_data and (record is None or not record.is_converting):
                 self._application.latency.set_baseline()
             if has_data and record is not None and record.acting is not None:

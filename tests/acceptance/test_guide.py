@@ -50,7 +50,7 @@ def test_the_acting_command_runs_before_the_node_operates(environment, tmp_path)
     finally:
         node.send_signal(signal.SIGTERM)
         _, errors = node.communicate(timeout=120)
-    assert "failed with status 3: not yet" in errors
+    assert 'failed with status 3 and printed "not yet' in errors
     assert node.returncode == 0
 
 

@@ -73,7 +73,7 @@ async def test_a_failure_is_shown_and_holds_the_version(agents):
     (agents.directory / "before").write_text("echo no such table; exit 3")
     await agents.form("a", **settings(agents, "before"))
     agents.install("a", "2.0")
-    await why_says(agents, "before_command failed with status 3: no such table")
+    await why_says(agents, 'before_command failed with status 3 and printed "no such table')
     assert (await agents.members("a"))["a"]["operating"] == "1.0"
     (agents.directory / "before").unlink()
     await agents.nothing_blocks("a")

@@ -199,7 +199,7 @@ async def test_a_callback_has_run_once_its_command_has_ended(agents):
 async def test_a_failed_callback_is_a_blocker(agents):
     agents.start("a", on_acting_command="sh -c 'echo no such host; exit 7'")
     (found,) = await eventually(lambda: blocker(agents, "a", "callback_failed"))
-    assert "failed with status 7: no such host" in found["evidence"]
+    assert 'failed with status 7 and printed "no such host' in found["evidence"]
     _, status, _ = await agents.ask("a", "status")
     assert status["settled"] is False
     assert "Traceback" not in (agents.directory / "a.log").read_text()

@@ -273,7 +273,7 @@ async def test_an_operator_retries_or_skips_a_failed_step(agents):
     assert code == ExitCode.NOT_SETTLED
     (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]
     assert failed["subject"] == "b"
-    assert "failed with status 7: no answer on port 8000" in failed["evidence"]
+    assert 'failed with status 7 and printed "no answer on port 8000' in failed["evidence"]
     assert "peerupgrade upgrade retry b" in failed["remedy"]
     code, _, _ = await agents.ask("a", "upgrade", "resume")
     assert code == ExitCode.REFUSED

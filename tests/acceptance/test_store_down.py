@@ -55,7 +55,7 @@ async def test_a_program_goes_on_while_its_agent_is_replaced_without_a_store(age
     link.refuse()
     agents.signal("a", signal.SIGUSR2)
     assert await runs(agents, times=2) == program
-    await until(lambda: "unconfirmed the store has not confirmed it" in log(agents))
+    await until(lambda: "unconfirmed: the store has not confirmed it" in log(agents))
     link.heal()
     await operates(agents)
     assert program.is_running()

@@ -81,7 +81,7 @@ async def test_the_agent_restarts_a_dead_program_and_reports_it(agents):
     (agents.directory / "a.die").touch()
     await wait_for_lines(agents, "a", "1.0 runs at 1.0 1.0", "1.0 died", "1.0 runs at 1.0 1.0")
     details = [one["detail"] for one in watched() if one["event"] == "program"]
-    assert "exited with status 4: out of 1.0; the next start is in 0.5 s" in details
+    assert 'exited with status 4 and printed "out of 1.0"; the next start is in 0.5 s' in details
     assert "exited with status 4" in (agents.directory / "a.log").read_text()
 
 
@@ -99,7 +99,7 @@ async def test_the_log_may_be_json(agents):
     assert event.pop("revision") > 0
     assert event == {
         "level": "info",
-        "message": "a: operates at 1.0",
+        "message": "a: This node operates at 1.0.",
         "node": "a",
         "event": "operates",
         "detail": "at 1.0",
@@ -156,7 +156,7 @@ async def test_a_program_that_ignores_sigterm_is_killed(agents):
     await form(agents, "a", run_stop_s="0.3")
     agents.signal("a", signal.SIGTERM)
     assert agents.running["a"].wait(timeout=120) == ExitCode.OK
-    assert "stopped: killed after 0.3 s" in (agents.directory / "a.log").read_text()
+    assert "stopped. It was killed after 0.3 s" in (agents.directory / "a.log").read_text()
     await gone(pid(agents, "a"))
 
 

@@ -116,7 +116,7 @@ async def test_an_address_that_accepts_connections_is_healthy():
 async def test_a_command_that_succeeds_is_healthy():
     assert await asked(health_command="true") == ""
     said = await asked(health_command="sh -c 'echo no database >&2; exit 3'")
-    assert said.endswith("failed with status 3: no database")
+    assert said.endswith('failed with status 3 and printed "no database"')
 
 
 async def test_every_probe_must_be_content():

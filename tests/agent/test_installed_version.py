@@ -102,8 +102,8 @@ def test_only_packages_of_the_present_python_count(tmp_path, how):
             "import sys; print('app 2.0', file=sys.stderr)",
             "printed 'app 2.0': it must print the version on stdout, not stderr",
         ),
-        ("raise SystemExit('no such thing')", "failed with status 1: no such thing"),
-        ("raise SystemExit(3)", "failed with status 3: it printed nothing"),
+        ("raise SystemExit('no such thing')", 'failed with status 1 and printed "no such thing"'),
+        ("raise SystemExit(3)", "failed with status 3 and printed nothing"),
     ],
 )
 def test_a_command_that_does_not_tell_the_version(run, started, tmp_path, text, said):

@@ -57,7 +57,9 @@ async def test_only_steps_with_a_command_have_one():
 
 async def test_a_failed_command_reports_its_output():
     run, _ = step_commands(AgentSettings(install_command="sh -c 'echo no room; exit 3'"))["install"]
-    with pytest.raises(ConfigError, match=r"install_command failed with status 3: no room"):
+    with pytest.raises(
+        ConfigError, match='install_command failed with status 3 and printed "no room'
+    ):
         await run(context("install"))
 
 

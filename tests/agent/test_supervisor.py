@@ -14,6 +14,7 @@ from peerupgrade.agent.program.handover import RunningProgram
 from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
+from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.support.waiting import until
@@ -29,7 +30,7 @@ class Away:
 
     operating = acting = None
     unconfirmed = is_drained = keeps_program = is_returning = False
-    state = NodeState.AWAY
+    state, installed = NodeState.AWAY, parse_version("2.0")
 
     def __init__(self):
         self.told = []
@@ -47,7 +48,7 @@ class Away:
         self.program = state
         self.callback()
 
-    def log_event(self, event, detail):
+    def log_event(self, event, detail, sentence):
         self.told.append(detail)
 
 
@@ -84,7 +85,7 @@ async def test_a_program_that_never_comes_up_fails_the_step_in_time(tmp_path, st
 async def test_a_verification_may_retry_until_its_time_out(tmp_path):
     program = supervised(tmp_path, _reads, 3.0)
     verify, _ = program.turn_steps({"verify": (_hangs, None)})["verify"]
-    with pytest.raises(ConfigError, match=r"verify of run .* did not finish within 3 s"):
+    with pytest.raises(ConfigError, match=r"verify of the program did not finish within 3 s"):
         await verify(CONTEXT)
     again, _ = program.turn_steps({"verify": (lambda _context: "it answers", None)})["verify"]
     assert await again(CONTEXT) == "it answers"
@@ -196,7 +197,7 @@ async def test_the_next_agent_gets_a_usable_output_of_a_program_that_has_closed_
     node.state, node.operating = NodeState.OPERATING, "2.0"
     program.start(node, "")
     await until(lambda: node.told)
-    await program._run.output.last_lines()  # it has been read to its end
+    await program._run.output.tail()  # it has been read to its end
     source = program.hand_over(0.0).output_fd
     assert os.read(source, 1) == b""
     os.close(source)
@@ -281,7 +282,7 @@ async def test_the_signal_that_stops_a_program_is_a_setting(tmp_path, run):
     program = await finishing(tmp_path, Away(), run)
     output = program._run.output
     await program.stop()
-    assert await output.last_lines() == "ready | finished on SIGQUIT"
+    assert await output.tail() == "ready\nfinished on SIGQUIT\n"
 
 
 async def test_a_program_that_ends_while_it_is_drained_is_not_started_again(tmp_path):

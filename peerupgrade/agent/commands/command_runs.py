@@ -30,6 +30,7 @@ from peerupgrade.agent.commands.descendants import Descendants, StillRunningErro
 from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.agent.config.command_line import command_label, exit_words, split_command
 from peerupgrade.agent.config.working_directory import lost_directory
+from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.output.program_output import Lines
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
@@ -69,10 +70,9 @@ class Ran:
             ConfigError: it has not.
         """
         if self.status != 0:
-            hints = (self.summary or "it printed nothing", lost_directory())
-            raise ConfigError(
-                f"{where} {exit_words(self.status, 'failed')}", hint="; ".join(filter(None, hints))
-            )
+            printed = and_printed(self.output) or " and printed nothing"
+            message = f"{where} {exit_words(self.status, 'failed')}{printed}"
+            raise ConfigError(message, hint=lost_directory())
 
 
 async def ask_program(

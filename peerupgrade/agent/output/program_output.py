@@ -10,10 +10,9 @@ from peerupgrade.agent.output.log_and_traces import STDERR
 from peerupgrade.agent.output.output_log import OUTPUT_LOG
 from peerupgrade.wording.secrecy import masked
 
-_TAIL_BYTES_MAX = 4096
+_TAIL_BYTES_MAX = 32_768  # a message may stand before a long stack trace
 _CHUNK_BYTES = 65536
 _REST_S = 5.0  # the last output arrives within this time, also on a busy machine
-_LINES_KEPT = 5
 _PATIENCE_S = 5.0  # for a slow reader of stderr
 
 
@@ -89,8 +88,7 @@ class ProgramOutput:
                 return os.open(os.devnull, os.O_RDONLY)
             return os.dup(self.source)
 
-    async def last_lines(self) -> str:
-        """Return the last lines as one, after the program has ended."""
+    async def tail(self) -> str:
+        """Return the end of the output without secrets, after the program has ended."""
         await asyncio.to_thread(self._copying.join, _REST_S)
-        lines = self._tail.decode(errors="replace").splitlines()
-        return masked(" | ".join([line.strip() for line in lines if line.strip()][-_LINES_KEPT:]))
+        return masked(self._tail.decode(errors="replace"))

@@ -24,6 +24,7 @@ from peerupgrade.agent.config.command_line import (
     split_command,
 )
 from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.output.program_output import ProgramOutput
 from peerupgrade.agent.probes.takeover_probes import TakeoverProbes, warn_of_late_probes
 from peerupgrade.agent.program.handover import AdoptedProcess, RunningProgram
@@ -32,7 +33,6 @@ from peerupgrade.errors import ConfigError, UnavailableError
 log = logging.getLogger("peerupgrade")
 
 _VERSION = "{version}"
-SEE_LOG = "see its output in the log"
 
 
 class UnstoppableError(ConfigError):
@@ -99,7 +99,7 @@ class ProgramRun:
         done, _ = await asyncio.wait((self.exited,), timeout=stop_s)
         rest_s = max(0.0, deadline_s - loop.time())
         await self.descendants.end(grace_s=rest_s, stop_signal=stop_signal)
-        return exit_words(await self.exited) if done else f"killed after {stop_s:g} s"
+        return exit_words(await self.exited) if done else f"was killed after {stop_s:g} s"
 
     async def why_unused(self, address: str) -> str:
         """Say that the program does not accept connections at an address, and the likely cause."""
@@ -148,8 +148,8 @@ class ProgramRun:
             how = exit_words(self.exited.result())
         finally:
             healthy.cancel()
-        printed = await self.output.last_lines()
-        raise ConfigError(f"{self.where} {how}, so {earlier} goes on", hint=printed or SEE_LOG)
+        printed = and_printed(await self.output.tail())
+        raise ConfigError(f"{self.where} {how}{printed}, so {earlier} goes on")
 
 
 class ProgramStarter:
@@ -160,8 +160,7 @@ class ProgramStarter:
         node: names the node on this machine. The next agent finds by it what this one has started.
 
     Attributes:
-        where: names the command in messages.
-        command: its hash, because it may contain secrets.
+        command: the hash of the command, because it may contain secrets.
         settings: as given.
         stop_signal: that stops it.
 
@@ -170,9 +169,9 @@ class ProgramStarter:
     """
 
     def __init__(self, settings: AgentSettings, node: Path) -> None:
-        self.where = command_label("run", settings.run)
-        self._argv = split_command(self.where, settings.run)
-        check_placeholders(self.where, settings.run, "version")
+        where = command_label("run", settings.run)
+        self._argv = split_command(where, settings.run)
+        check_placeholders(where, settings.run, "version")
         self.command = sha256(settings.run.encode()).hexdigest()
         self.settings = settings
         self.stop_signal = signal.Signals[settings.run_stop_signal]
@@ -181,12 +180,17 @@ class ProgramStarter:
         self._sockets: ListeningSockets | None = None  # kept after a crash: clients wait
         warn_of_late_probes(settings)
 
+    def where(self, version: str) -> str:
+        """Name the program in messages, by the command with which this version is started."""
+        return command_label("the program", self.settings.run.replace(_VERSION, version))
+
     def adopt(self, found: RunningProgram) -> ProgramRun:
         """Continue with a program that an earlier agent has started."""
         self._sockets = ListeningSockets.inherited(found.sockets) if found.sockets else None
         mark = next((one for one in self._marks if one.name == found.mark), self._marks[0])
         process, output = AdoptedProcess(found.pid), ProgramOutput.adopted(found.output_fd)
-        return ProgramRun(self.where, process, found.versions, output, mark, self._sockets)
+        where = self.where(found.versions[0])
+        return ProgramRun(where, process, found.versions, output, mark, self._sockets)
 
     async def start(
         self,
@@ -211,10 +215,10 @@ class ProgramStarter:
         if self.settings.run_listen and (beside is not None or sockets is None):
             earlier = beside.sockets if beside is not None else None
             sockets = ListeningSockets.open(self.settings.run_listen, earlier)
-        output = ProgramOutput()
+        output, where = ProgramOutput(), self.where(versions[0])
         try:
             process = await start_program(
-                self.where,
+                where,
                 [word.replace(_VERSION, versions[0]) for word in self._argv],
                 unused[0],
                 stdout=output.to,
@@ -230,7 +234,7 @@ class ProgramStarter:
             raise
         finally:
             output.start()
-        run = ProgramRun(self.where, process, versions, output, unused[0], sockets)
+        run = ProgramRun(where, process, versions, output, unused[0], sockets)
         if beside is None and sockets is not None:
             self.use(run)
             watching = asyncio.create_task(run.warn_if_unused(self.settings))

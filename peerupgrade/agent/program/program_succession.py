@@ -22,7 +22,7 @@ class Succession:
         report: gets a sentence about each release that has ended.
     """
 
-    def __init__(self, starter: ProgramStarter, report: Callable[[str], None]) -> None:
+    def __init__(self, starter: ProgramStarter, report: Callable[[str, str], None]) -> None:
         self._starter = starter
         self._report = report
         self._ending: asyncio.Task[None] | None = None
@@ -89,6 +89,8 @@ class Succession:
                 how = await self._starter.end(run)
             finally:
                 run.sockets.close()
-            self._report(f"{run.versions[0]} stopped: {how}")
+            version = run.versions[0]
+            sentence = f"The program of release {version} has been stopped. It {how}."
+            self._report(f"{version} stopped: {how}", sentence)
         finally:
             self._alone.set()

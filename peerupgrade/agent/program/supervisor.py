@@ -35,9 +35,9 @@ from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
 from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.program.handover import RunningProgram, read_left_running, write_left_running
 from peerupgrade.agent.program.program_run import (
-    SEE_LOG,
     ProgramRun,
     ProgramStarter,
     UnstoppableError,
@@ -175,7 +175,7 @@ class Supervisor:
         left = read_left_running(self._record)
         if self._adopted is not None:
             if left is not None and left.command != self._starter.command:
-                log.warning("the changed setting run is in force after the next restart")
+                log.warning("The changed setting `run` is in force after the next restart.")
             return
         if left is None or self._settings.run_listen:  # its sockets were lost with the agent
             return
@@ -184,7 +184,7 @@ class Supervisor:
         until_s = BoottimeClock().now_s() if leased else 0.0
         self._adopted = RunningProgram(left.pid, left.versions, left.open_output(), until_s)
         self._versions = left.versions
-        log.info("process %d of an earlier agent still runs, and is taken over", left.pid)
+        log.info("Process %d of an earlier agent still runs, and is taken over.", left.pid)
 
     def _end_adoption(self) -> None:
         self._adopted = None
@@ -257,8 +257,7 @@ class Supervisor:
 
     def _limited(self, step: str, run: RunStep) -> RunStep:
         """Limit a step to the duration that every step may take."""
-        where = f"{step} of {self._starter.where}"
-        return with_timeout(run, where, self._settings.step_timeout_s)
+        return with_timeout(run, f"{step} of the program", self._settings.step_timeout_s)
 
     def _with_install(self, install: RunStep) -> RunStep:
         async def run(context: TurnContext) -> str | None:
@@ -285,18 +284,18 @@ class Supervisor:
             versions, variables = await self._read(), self._variables()
             if versions == old.versions and not context.task:
                 self._in_turn = True
-                return f"{self._starter.where} has served with {versions[0]} all the time"
+                return f"the program has served with {versions[0]} all the time"
             if await self.succession.replace(
                 old, versions, variables, self._take_over, context.report_wait
             ):
-                return f"{self._starter.where} has taken over"
+                return f"{self._starter.where(versions[0])} has taken over"
         return await call(self._limited("restart", self._stop_and_start), context)
 
     async def _stop_and_start(self, _context: TurnContext) -> str:
         async with self._stopped():
             pass
         await self._start_in_turn()
-        return f"{self._starter.where} runs"
+        return f"{self._where} runs"
 
     def _take_over(self, new: ProgramRun) -> None:
         self._run, self._versions, self._in_turn = new, new.versions, True
@@ -319,9 +318,14 @@ class Supervisor:
             self._check()
             raise
 
+    @property
+    def _where(self) -> str:
+        """How messages name the program of the installed version."""
+        return self._starter.where(self._node.status().installed.text)
+
     def _check_crashes(self, before: int) -> None:
         if self._crashes > before:
-            raise ConfigError(f"{self._starter.where} {self._last_crash}", hint=SEE_LOG)
+            raise ConfigError(f"{self._where} {self._last_crash}")
 
     # --- the task ---------------------------------------------------------------------------------
 
@@ -399,7 +403,10 @@ class Supervisor:
                 continue
             if loop.time() - began_s >= STEADY_S:
                 pause_s = shortest_s
-            self._log(f"{self._last_crash}; the next start is in {pause_s:g} s")
+            self._log(
+                f"{self._last_crash}; the next start is in {pause_s:g} s",
+                f"The program {self._last_crash}. Its next start is in {pause_s:g} s.",
+            )
             stopped = await finishes_within(
                 self._waiters.until(lambda: not self._may_run()), pause_s
             )
@@ -454,7 +461,8 @@ class Supervisor:
             while watched is not self._run:
                 watched = run = self._run
                 self._node.program_changed(ProgramState.STARTED)
-                self._log(f"{run.versions[0]} runs as process {run.process.pid}")
+                runs = f"{run.versions[0]} runs as process {run.process.pid}"
+                self._log(runs, f"The program of release {runs}")
                 run.exited.add_done_callback(lambda _task: self._waiters.notify())
                 await self._until_ended(run)
         finally:
@@ -477,7 +485,7 @@ class Supervisor:
                 return self._stopped_with(await self._starter.end(run))
             except UnstoppableError as error:
                 self._unstoppable = error
-            self._log(str(self._unstoppable))
+            self._log(str(self._unstoppable), f"The stop has failed, because {self._unstoppable}")
             if self._over:
                 return None
             self._waiters.notify()
@@ -492,15 +500,14 @@ class Supervisor:
         if self._node.is_drained:  # which may mean that it ends
             self._stopped_with(how)
             return
-        printed = await run.output.last_lines()
-        self._crashed(f"{how}: {printed}" if printed else how)
+        self._crashed(how + and_printed(await run.output.tail()))
 
-    def _log(self, event: str) -> None:
-        self._node.log_event(EventName.PROGRAM, event)
+    def _log(self, detail: str, sentence: str) -> None:
+        self._node.log_event(EventName.PROGRAM, detail, sentence)
 
     def _stopped_with(self, how: str) -> None:
         self._node.program_changed(ProgramState.STOPPED)
-        self._log(f"stopped: {how}")
+        self._log(f"stopped: {how}", f"The program has been stopped. It {how}.")
 
     def _crashed(self, how: str) -> None:
         self._last_crash = how

@@ -13,10 +13,12 @@ def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
     """Return the events between two heartbeats of a node; `before`: None if it was unknown."""
     name, installed = after.id, f"installed {after.installed}"
     if before is None:
-        return [Emit(EventName.NODE_JOINED, f"{name}, {installed}")]
+        sentence = f"This node has discovered {name}, which has {after.installed} installed."
+        return [Emit(EventName.NODE_JOINED, f"{name}, {installed}", sentence)]
     has_restarted = after.incarnation != before.incarnation
     if has_restarted and after.condition is Condition.ALIVE:
-        return [Emit(EventName.NODE_RESTARTED, f"{name}, {installed}")]
+        sentence = f"{name} was started again, and has {after.installed} installed."
+        return [Emit(EventName.NODE_RESTARTED, f"{name}, {installed}", sentence)]
     changed = [] if after.condition is before.condition else [_condition_event(after)]
     return [*changed, *installed_events(before, after)]
 
@@ -26,20 +28,24 @@ def installed_events(before: Heartbeat, after: Heartbeat) -> list[Emit]:
     if after.installed == before.installed:
         return []
     change = f"{after.id}: {after.installed}, was {before.installed}"
-    return [Emit(EventName.NODE_INSTALLED, change)]
+    sentence = f"{after.id} now has {after.installed} installed, instead of {before.installed}."
+    return [Emit(EventName.NODE_INSTALLED, change, sentence)]
 
 
 def _condition_event(after: Heartbeat) -> Emit:
+    name, by = after.id, after.reported_by
     match after.condition:
         case Condition.SUSPECT:
-            return Emit(EventName.NODE_SUSPECTED, f"{after.id} does not answer {after.reported_by}")
+            sentence = f"{name} has not answered {by}, and counts as unreachable if that lasts."
+            return Emit(EventName.NODE_SUSPECTED, f"{name} does not answer {by}", sentence)
         case Condition.FAILED:
-            return Emit(
-                EventName.NODE_FAILED, f"{after.id} is unreachable, says {after.reported_by}"
-            )
+            sentence = f"{name} is unreachable, because it has not answered {by} for a while."
+            return Emit(EventName.NODE_FAILED, f"{name} is unreachable, says {by}", sentence)
         case Condition.LEFT:
-            return Emit(EventName.NODE_LEFT, after.id)
+            # A node says goodbye whenever it stops. Only the store knows whether it stays a member.
+            sentence = f"{name} is no longer a member." if by else f"{name} has stopped."
+            return Emit(EventName.NODE_LEFT, name, sentence)
         case Condition.ALIVE:
-            return Emit(EventName.NODE_RECOVERED, after.id)
+            return Emit(EventName.NODE_RECOVERED, name, f"{name} answers again.")
         case _:
             assert_never(after.condition)

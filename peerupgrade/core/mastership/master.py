@@ -17,6 +17,7 @@ from msgspec.structs import asdict, replace
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
 from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.progress import due_hooks
+from peerupgrade.core.mastership.commit_sentences import commit_sentence
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.lease_exclusion import next_exclusion, with_renewed_lease
@@ -74,6 +75,7 @@ from peerupgrade.core.reasons.cluster_reasons import refusal_text
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request, slots_after
 from peerupgrade.core.rollout.transitions import rollout_decision
+from peerupgrade.wording.sentences import explained
 
 _RETRY_S = 0.2
 _PAUSE_S = 1.0  # after a failure, and between reads without a subscription
@@ -145,7 +147,8 @@ class Master:
         self._own_slots, self._slots_not_before_s = frozenset(), 0.0
         self._not_before_s, self._poll_not_before_s, self._since_ms = 0.0, now + _PAUSE_S, 0
         poll = self.timers.set(Timer.DECIDE, self._poll_not_before_s)
-        return [WatchMembers(True), poll, Emit(EventName.MASTER, f"epoch {epoch}")]
+        sentence = "This node is now the master, which decides for the cluster."
+        return [WatchMembers(True), poll, Emit(EventName.MASTER, f"epoch {epoch}", sentence)]
 
     def end(self) -> list[Effect]:
         """End the mastership."""
@@ -154,7 +157,7 @@ class Master:
         return [
             *self.hooks.stop(),
             WatchMembers(False),
-            Emit(EventName.LOST_MASTERSHIP, f"epoch {epoch}"),
+            Emit(EventName.LOST_MASTERSHIP, f"epoch {epoch}", "This node is no longer the master."),
         ]
 
     # --- inputs -----------------------------------------------------------------------------------
@@ -237,7 +240,8 @@ class Master:
         if epoch != self.epoch or not self.hooks.fail(job, error):
             return []
         self._not_before_s = now + _PAUSE_S
-        return [Emit(EventName.STEP_FAILED, error), *self.decide(now)]
+        sentence = explained("A hook of the program has failed, and will run again", error)
+        return [Emit(EventName.STEP_FAILED, error, sentence), *self.decide(now)]
 
     # --- replies ----------------------------------------------------------------------------------
 
@@ -290,7 +294,9 @@ class Master:
         self._stale, self._not_before_s = True, now + pause_s  # mutant: refused pause
         effects: list[Effect] = [self.timers.set(Timer.DECIDE, now + pause_s)]
         if self._refusals == 1:
-            effects.append(Emit(EventName.COMMIT_REFUSED, refusal_text(request.kind, rule)))
+            refusal = refusal_text(request.kind, rule)
+            sentence = f"The master will try again, because {refusal}. See `peerupgrade why`."
+            effects.append(Emit(EventName.COMMIT_REFUSED, refusal, sentence))
         return effects
 
     def _has_caught_up(self, request: Request, reply: Reply) -> bool:
@@ -310,8 +316,14 @@ class Master:
         self.conversion.snapshot_read(snapshot)
         if not snapshot.verified:
             self.receive_verification(now, snapshot.quarantine_until_ms)
-        changed = self._changed_partitions(snapshot)
-        return [Emit(EventName.PARTITIONS_CHANGED, ", ".join(changed))] if changed else []
+        changed = ", ".join(self._changed_partitions(snapshot))
+        if not changed:
+            return []
+        sentence = (
+            f"These partitions of the shared data may lack records, because their server has"
+            f" restarted or was replaced: {changed}."
+        )
+        return [Emit(EventName.PARTITIONS_CHANGED, changed, sentence)]
 
     def _changed_partitions(self, snapshot: Snapshot) -> list[str]:
         """Return the partitions whose server has restarted, has failed over or is another one."""
@@ -385,7 +397,8 @@ class Master:
             # mutant: copy
             elif is_newer(record, self.snapshot.record):  # a later one may have arrived already
                 self.snapshot = self.snapshot.updated(record=record)
-        committed = Emit(EventName.COMMITTED, request.kind)
+        sentence = commit_sentence(request)
+        committed = Emit(EventName.COMMITTED, request.kind, sentence)
         if durable and self._awaits_answers(request, record):
             return [committed, self.timers.set(Timer.DECIDE, now + _ANSWERS_S)]
         return [committed, *self.decide(now)]

@@ -53,6 +53,7 @@ from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.versions import Behaviour
+from peerupgrade.wording.sentences import explained
 
 _POLL_S = 0.5
 _UNCONFIRMED = (
@@ -157,7 +158,8 @@ class Following(Knowledge):
         """Report a disk failure and schedule another attempt."""
         self.failure = f"cannot save its state to disk: {error}"
         retry = self.disk.retry_later(now)
-        return [Emit(EventName.DISK_FAILED, error), retry, *self.request_next(now)]
+        sentence = explained("This node cannot save its state to disk, and will try again", error)
+        return [Emit(EventName.DISK_FAILED, error, sentence), retry, *self.request_next(now)]
 
     def save_known_record(self) -> list[Effect]:
         """Save the record that the store has, unless that has been done."""
@@ -265,7 +267,8 @@ class Following(Knowledge):
         if self._may_run_unconfirmed and not self.registration.registered:
             self.switch.last = Behaviour(version)
             self.reason = _UNCONFIRMED if self.peer_record is None else _FROM_PEER
-            return [Emit(EventName.UNCONFIRMED, self.reason)]
+            sentence = f"This node serves at {version} unconfirmed: {self.reason}."
+            return [Emit(EventName.UNCONFIRMED, self.reason, sentence)]
         if not self._may_operate:
             return []
         record = self.persisted_state.record
@@ -287,7 +290,10 @@ class Following(Knowledge):
         is_outdated = record is not None and record.acting != self.switch.switching
         pause_s = self.switch.fail_switch()
         retry = self.timers.set(Timer.RETRY_SWITCH, now + (0.0 if is_outdated else pause_s))
-        return [retry, Emit(EventName.CALLBACK_FAILED, error), *self.request_next(now)]
+        sentence = explained(
+            "The program could not switch versions, and will be asked again", error
+        )
+        return [retry, Emit(EventName.CALLBACK_FAILED, error, sentence), *self.request_next(now)]
 
     def retry_switch(self, now: float) -> list[Effect]:
         """Repeat a failed save or switch."""

@@ -33,6 +33,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.old_names import FormerDataclass
+from peerupgrade.wording.sentences import explained
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
@@ -272,7 +273,7 @@ class Prober:
         self.membership.health, self._reported_s = health, now
         effects: list[Effect] = []
         if health.state is not known.state:
-            effects.append(Emit(_EVENTS[health.state], health.note))
+            effects.append(_health_event(health))
         return [*effects, *self.membership.request_next(now)]
 
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
@@ -285,7 +286,12 @@ class Prober:
 
 WORSE = {HealthState.HEALTHY: 0, HealthState.UNKNOWN: 1, HealthState.UNHEALTHY: 2}
 _EVENTS = {
-    HealthState.HEALTHY: EventName.HEALTHY,
-    HealthState.UNHEALTHY: EventName.UNHEALTHY,
-    HealthState.UNKNOWN: EventName.UNKNOWN,
+    HealthState.HEALTHY: (EventName.HEALTHY, "The program is healthy"),
+    HealthState.UNHEALTHY: (EventName.UNHEALTHY, "The program is unhealthy"),
+    HealthState.UNKNOWN: (EventName.UNKNOWN, "The program does not count as healthy for now"),
 }
+
+
+def _health_event(health: Health) -> Emit:
+    event, statement = _EVENTS[health.state]
+    return Emit(event, health.note, explained(statement, health.note))

@@ -2,44 +2,72 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.wording.sentences import explained
 
 
 def record_events(before: ClusterRecord | None, after: ClusterRecord | None) -> list[Emit]:
     """Return the events between two records that a node has applied in succession."""
     if after is None or before is None or after.order <= before.order:
         return []
-    events = []
+    return [*_before_the_switch(before, after), *_from_the_switch_on(before, after)]
+
+
+def _before_the_switch(before: ClusterRecord, after: ClusterRecord) -> Iterator[Emit]:
     if after.master != before.master:
-        events.append(Emit(EventName.NEW_MASTER, f"{after.master}, epoch {after.epoch}"))
+        detail = f"{after.master}, epoch {after.epoch}"
+        yield Emit(EventName.NEW_MASTER, detail, f"The master of the cluster is {after.master}.")
     if after.upgrade is not None and before.upgrade is None:
-        events.append(Emit(EventName.UPGRADE_BEGAN, f"from {after.upgrade.before}"))
-    if after.hold != before.hold:
-        hold = after.hold
-        events.append(
-            Emit(EventName.HELD, f"by {hold.by}: {hold.reason}")
-            if hold
-            else Emit(EventName.RELEASED, "")
-        )
+        old = after.upgrade.before
+        sentence = f"An upgrade from {old} has begun, because a member has a newer release."
+        yield Emit(EventName.UPGRADE_BEGAN, f"from {old}", sentence)
+    if (hold := after.hold) != before.hold:
+        if hold is None:
+            yield Emit(
+                EventName.RELEASED, "", "The hold has ended, so the acting version may rise."
+            )
+        else:
+            sentence = explained(f"{hold.by} holds the acting version", hold.reason)
+            yield Emit(EventName.HELD, f"by {hold.by}: {hold.reason}", sentence)
     if after.floor != before.floor and after.is_raising:
-        events.append(Emit(EventName.FLOOR, f"{after.floor}: older nodes are no longer admitted"))
-    if (after.probation is None) != (before.probation is None) and after.acting == before.acting:
-        events.append(
-            Emit(EventName.PROBATION, f"the provisional behaviour of {after.probation.version}")
-            if after.probation is not None
-            else Emit(EventName.PROBATION_WITHDRAWN, "the provisional behaviour ends")
+        yield Emit(
+            EventName.FLOOR,
+            f"{after.floor}: older nodes are no longer admitted",
+            f"The cluster is about to act at {after.floor}, so older releases can no longer join.",
         )
-    if after.acting != before.acting:
-        events.append(Emit(EventName.ACTING, f"{after.acting}, was {before.acting}"))
+    if (after.probation is None) != (before.probation is None) and after.acting == before.acting:
+        if after.probation is None:
+            sentence = "The probation was taken back, so its provisional behaviour ends."
+            yield Emit(EventName.PROBATION_WITHDRAWN, "the provisional behaviour ends", sentence)
+        else:
+            what = f"the provisional behaviour of {after.probation.version}"
+            sentence = f"A probation has begun, so {what} is on. It can still be taken back."
+            yield Emit(EventName.PROBATION, what, sentence)
+
+
+def _from_the_switch_on(before: ClusterRecord, after: ClusterRecord) -> Iterator[Emit]:
+    acting = after.acting
+    if acting != before.acting:
+        instead = "" if before.acting is None else f" instead of {before.acting}"
+        sentence = f"The cluster now acts at {acting}{instead}."
+        yield Emit(EventName.ACTING, f"{acting}, was {before.acting}", sentence)
     if after.is_settled and not before.is_settled:
-        events.append(Emit(EventName.SETTLED, f"every member operates at {after.acting}"))
+        detail = f"every member operates at {acting}"
+        yield Emit(EventName.SETTLED, detail, f"Every member has switched to {acting}.")
     if after.verification != before.verification:
-        events.append(
-            Emit(EventName.VERIFIED, "the store was compared with the members' persisted state")
+        yield Emit(
+            EventName.VERIFIED,
+            "the store was compared with the members' persisted state",
+            "The store was compared with what the members had saved, and is trusted again.",
         )
     done = after.completion
     if done is not None and done != before.completion:
-        events.append(Emit(EventName.COMPLETED, f"{done.version} after {done.duration_s:.1f} s"))
-    return events
+        yield Emit(
+            EventName.COMPLETED,
+            f"{done.version} after {done.duration_s:.1f} s",
+            f"The upgrade to {done.version} is complete. It took {done.duration_s:.1f} s.",
+        )

@@ -53,7 +53,7 @@ from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
 from peerupgrade.core.model.rules import Rule, rule_text
-from peerupgrade.core.model.versions import same_text
+from peerupgrade.core.model.versions import Version, same_text
 from peerupgrade.core.refusals import VERSION_RULES, replaced_message, version_message
 
 _RETRY_S = (0.1, 2.0)
@@ -334,9 +334,7 @@ class Membership(Following):
             return effects
         if self.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program
             self.switch.switching = None
-        effects.append(
-            Emit(EventName.ADMITTED, f"incarnation {reply.incarnation}, {reply.membership}")
-        )
+        effects.append(_admission_event(reply, request.installed))
         confirmed = request.installed if serves and self.config.may_start_unconfirmed else None
         state = self._with_admission(reply.incarnation, request.token)
         state = replace(state, confirmed=confirmed)
@@ -352,7 +350,7 @@ class Membership(Following):
         why, remedy = version_message(
             rule, record, config.id, config.installed, config.lowest, "does not operate"
         )
-        return [*effects, Emit(EventName.ON_STANDBY, f"{why}; {remedy}")]
+        return [*effects, Emit(EventName.ON_STANDBY, f"{why}; {remedy}", f"{why}. To do: {remedy}")]
 
     def _attached(self, request: Request, reply: Attached, asked_s: float) -> list[Effect]:
         assert isinstance(request, Attach)
@@ -362,7 +360,12 @@ class Membership(Following):
         if not self.registration.attached(member, reply.view):
             return []
         self.lease.renew(asked_s)
-        attached = Emit(EventName.ATTACHED, "the store may have lost writes")
+        attached = Emit(
+            EventName.ATTACHED,
+            "the store may have lost writes",
+            "The store has restarted or changed, and may have lost writes, so this node has sent it"
+            " the state that it had saved.",
+        )
         state = self._with_admission(reply.incarnation, member.token)
         return [attached] if state == disk.saved else [attached, *disk.save(state)]
 
@@ -395,7 +398,7 @@ class Membership(Following):
             return effects
         config = self.config
         why, remedy = replaced_message(config.id, config.address, reply.other)
-        return [*effects, Emit(EventName.SUPERSEDED, f"{why}; {remedy}")]
+        return [*effects, Emit(EventName.SUPERSEDED, f"{why}; {remedy}", f"{why}. To do: {remedy}")]
 
     def _not_member(self, reply: NotMember) -> list[Effect]:
         if not self.registration.registered:
@@ -425,7 +428,17 @@ class Membership(Following):
         known, stored = self.persisted_state.record, view.record
         effects: list[Effect] = []
         if known and stored and known.acting and stored.acting and stored.acting < known.acting:
-            effects.append(Emit(EventName.FELL, f"from {known.acting} to {stored.acting}"))
+            fall = f"from {known.acting} to {stored.acting}"
+            sentence = f"The acting version fell {fall}, because the store has lost writes."
+            effects.append(Emit(EventName.FELL, fall, sentence))
         self.registration.end()
         effects += self._suspend(NodeState.SUSPENDED, "the store has lost the record that it knows")
         return effects + self.disk.forget_record()
+
+
+def _admission_event(reply: Admitted, installed: Version) -> Emit:
+    sentence = f"This node has joined the cluster with release {installed}."
+    if reply.membership is MembershipState.STANDBY and reply.rule:
+        sentence += f" It cannot serve yet, because {rule_text(reply.rule)}."
+    detail = f"incarnation {reply.incarnation}, {reply.membership}"
+    return Emit(EventName.ADMITTED, detail, sentence)

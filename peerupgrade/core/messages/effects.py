@@ -214,10 +214,16 @@ class SendToMaster(Struct, frozen=True):
 
 
 class Emit(Struct, frozen=True):
-    """Report an event to operators and logs."""
+    """Report an event to operators and logs.
+
+    Attributes:
+        detail: The short form, which programs read in the event stream and in a JSON log.
+        sentence: What has happened, in words that need neither the event's name nor the source.
+    """
 
     event: EventName
     detail: str
+    sentence: str
 
 
 class Stopped(Struct, frozen=True):

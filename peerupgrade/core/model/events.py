@@ -63,6 +63,6 @@ class EventName(Described):
     NODE_SUSPECTED = "node suspected", "A node does not answer."
     NODE_FAILED = "node failed", "A node has not answered for a while."
     NODE_RECOVERED = "node recovered", "A node answers again."
-    NODE_LEFT = "node left", "A node has left the cluster."
+    NODE_LEFT = "node left", "A node has stopped or was excluded. It may still be a member."
     # The event stream
     WATCHING = "watching", "The stream has begun; the detail is the acting version."

@@ -11,11 +11,10 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from peerupgrade.core.membership.session import Membership
-from peerupgrade.core.messages.effects import Effect, Emit, RunTurnStep, StopTurnStep, TurnStepOrder
+from peerupgrade.core.messages.effects import Effect, RunTurnStep, StopTurnStep, TurnStepOrder
 from peerupgrade.core.messages.inputs import StepOutcome
-from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.rollout.turns import short_note
+from peerupgrade.core.rollout.turns import short_note, step_event
 
 
 @dataclass(slots=True)
@@ -66,9 +65,7 @@ class NodePreparation:
         self.running, note = None, short_note(note)
         state = TurnState.ENDED if outcome is StepOutcome.DONE else TurnState.FAILED
         self.membership.preparation = replace(order.progress, state=state, note=note)
-        event = Emit(
-            EventName.STEP, f"{TurnStep.PREPARE} {outcome}" + (f": {note}" if note else "")
-        )
+        event = step_event(TurnStep.PREPARE, outcome, note)
         return [event, *self.membership.request_next(now)]
 
 

@@ -47,7 +47,7 @@ from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnSt
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.node_preparation import NodePreparation
-from peerupgrade.core.rollout.turns import drain_waits, short_note
+from peerupgrade.core.rollout.turns import drain_waits, short_note, step_event
 
 _STEPS = tuple(step for step in TurnStep if step is not TurnStep.PREPARE)  # see `NodePreparation`
 _AFTER_INSTALL = (TurnStep.RETURN, TurnStep.UNDRAIN)
@@ -183,8 +183,8 @@ class NodeUpgrade:
         return self._go_back(undoing)
 
     def _go_back(self, progress: TurnProgress) -> list[Effect]:
-        back = Emit(EventName.TURN, f"back from {progress.before} to {progress.version}")
-        return [back, *self._save(progress)]
+        back = f"back from {progress.before} to {progress.version}"
+        return [Emit(EventName.TURN, back, f"Rolling this node {back}."), *self._save(progress)]
 
     def _read_turn(self) -> None:
         """Read this node's turn from the record, unless the store is unverified."""
@@ -225,10 +225,13 @@ class NodeUpgrade:
         operates = membership.operating is not None and known is not None and known.id == turn.id
         if not operates and not self._waits_for_software:
             return []
-        return [
-            Emit(EventName.TURN, turn.task or f"from {progress.before} to {progress.version}"),
-            *self._save(progress),
-        ]
+        change = f"from {progress.before} to {progress.version}"
+        sentence = f"Upgrading this node {change}."
+        if turn.task:
+            sentence = f"Running the task {turn.task!r} on this node."
+        elif progress.version < progress.before:
+            sentence = f"Rolling this node back {change}."
+        return [Emit(EventName.TURN, turn.task or change, sentence), *self._save(progress)]
 
     def _has_passed(self, turn: Turn) -> bool:
         """True if an upgrade is due, but a newer version was installed since the turn was given."""
@@ -396,7 +399,8 @@ class NodeUpgrade:
         progress, note = self.membership.disk.newest.turn_progress, short_note(reason)
         if order != self.running or progress is None or progress.note == note:
             return []
-        event = [Emit(EventName.STEP, f"{progress.step} waits: {note}")] if note else []
+        waits = f"{progress.step} waits: {note}"
+        event = [Emit(EventName.STEP, waits, f"The step {waits}")] if note else []
         return [*event, *self.membership.save_turn_progress(replace(progress, note=note))]
 
     def step_ended(
@@ -407,10 +411,7 @@ class NodeUpgrade:
             return []
         self.running = None
         progress = replace(order.progress, note=short_note(note))
-        event = Emit(
-            EventName.STEP,
-            f"{progress.step} {outcome}" + (f": {progress.note}" if progress.note else ""),
-        )
+        event = step_event(progress.step, outcome, progress.note)
         match outcome:  # mutant: turn abandoned
             case StepOutcome.DONE:
                 return [event, *self._step_done(progress)]

@@ -2,17 +2,33 @@
 
 from __future__ import annotations
 
+from peerupgrade.core.messages.effects import Emit
+from peerupgrade.core.messages.inputs import StepOutcome
+from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.versions import Version
+from peerupgrade.wording.sentences import explained
 
 _STOPPED = (TurnState.FAILED, TurnState.UNKNOWN)
 _NOTE_CHARS_MAX = 500
+_OUTCOMES = {
+    StepOutcome.DONE: "is done",
+    StepOutcome.NOT_DONE: "was interrupted before its end",
+    StepOutcome.FAILED: "failed",
+    StepOutcome.UNKNOWN: "was interrupted, and its result is unknown",
+}
 
 
 def short_note(text: str) -> str:
     """Return the output of a step as one line, cut to the length that the store keeps."""
     return " ".join(text.split())[:_NOTE_CHARS_MAX]
+
+
+def step_event(step: TurnStep, outcome: StepOutcome, note: str) -> Emit:
+    """Return the event for a step that has ended, or whose result was checked."""
+    detail = f"{step} {outcome}" + (f": {note}" if note else "")
+    return Emit(EventName.STEP, detail, explained(f"The step {step} {_OUTCOMES[outcome]}", note))
 
 
 def turn_progress(member: Member | None, turn: Turn) -> TurnProgress | None:

@@ -1,0 +1,67 @@
+"""What a node tells its log when it has not been able to operate for a while.
+
+The text comes from what the node knows already. If it read the members from the store, thousands of
+nodes that start together would each read thousands of members.
+"""
+
+from __future__ import annotations
+
+from peerupgrade.core.explain.node_status import local_blockers, node_status
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.node import NodeCore
+from peerupgrade.core.reasons.node_reasons import no_master
+from peerupgrade.wording.sentences import counted
+
+
+def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
+    """Say what a node that does not operate waits for, and what to do; `now` is its own clock."""
+    status, view = node_status(node, now), node.membership.view
+    if status.store_failure or view is None:
+        return (
+            "Waiting for the store. Start it, or check the setting `store` and the network; the"
+            f" node then continues by itself. The last error: {status.store_failure or 'no answer'}"
+        )
+    if not view.verified:
+        return (
+            "Waiting until the store can be trusted, because it is new or has restarted. That takes"
+            " a few seconds (quarantine_s), and every earlier member must run. Start those that are"
+            " down, or exclude them if they are gone for good."
+        )
+    if view.record is not None and view.record.acting is None and not status.quorum_lost:
+        return _forming_text(node, view.record, cluster)
+    # A node that has just started has not heard of a master yet, which is no cause of its own.
+    found = [
+        one
+        for one in local_blockers(status, 0, store_answers=True)
+        if one.code is not no_master.code or status.quorum_lost
+    ]
+    if found:
+        return f"Waiting, because {found[0].evidence}. To do: {found[0].remedy}"
+    if status.state is NodeState.STARTING and status.switching is not None:
+        return (
+            f"Waiting for the program's on_acting callbacks for {status.switching}. If this lasts,"
+            " check whether one of them hangs."
+        )
+    return "Waiting for the store to admit this node, which it requests again by itself."
+
+
+def _forming_text(node: NodeCore, record: ClusterRecord, cluster: str) -> str:
+    expected, known = record.bootstrap_expect, node.master.snapshot  # only the master has one
+    missing = expected - len(known.members) if known is not None else None
+    if expected == 1 or (missing is not None and missing <= 0):
+        return (
+            f"Waiting for the new cluster {cluster!r} to choose its first version. That takes a few"
+            " seconds (quarantine_s), because an empty store may have lost an earlier cluster."
+        )
+    if missing is None:
+        return (
+            f"Waiting for the new cluster {cluster!r}, which chooses a version a few seconds after"
+            f" {expected} nodes have joined (bootstrap_expect = {expected}). Start those that are"
+            " missing."
+        )
+    return (
+        f"Waiting for {counted(missing, 'more node')} before the new cluster {cluster!r} chooses a"
+        f" version (bootstrap_expect = {expected}). Start {'it' if missing == 1 else 'them'} with"
+        " the same cluster and store."
+    )

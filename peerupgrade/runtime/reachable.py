@@ -1,0 +1,41 @@
+"""Starts a node so that commands can reach it while it waits to operate."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Protocol
+
+
+class _Node(Protocol):
+    """The part of `Node` that is needed here; that class itself uses this module."""
+
+    async def start(self) -> None: ...
+    async def serve(self) -> str: ...
+    async def wait_operating(self) -> None: ...
+    async def stop(self) -> None: ...
+
+
+async def start_reachable(node: _Node) -> None:
+    """Start a node, serve its HTTP interface, and only then wait until it operates.
+
+    In this order, `peerupgrade why` can say what the node waits for. If the start fails or is
+    cancelled, the node is stopped again.
+    """
+    await node.start()
+    try:
+        await node.serve()
+        await node.wait_operating()
+    except BaseException:
+        await node.stop()
+        raise
+
+
+@asynccontextmanager
+async def running_reachable(node: _Node) -> AsyncIterator[None]:
+    """Run a node as `async with node` does, but start it with `start_reachable`."""
+    await start_reachable(node)
+    try:
+        yield
+    finally:
+        await node.stop()

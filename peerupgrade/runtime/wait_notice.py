@@ -1,0 +1,66 @@
+"""Tells the log when a node has been waiting for a few seconds.
+
+The notice is a warning, because Python prints those even if the program has not set up logging.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.node import NodeCore
+from peerupgrade.core.refusals import VERSION_RULES
+
+_log = logging.getLogger("peerupgrade")
+
+PATIENCE_S = 3.0  # before a wait is told, and between two looks at its reason
+_REPEAT_S = 30.0  # before the reason is told again because it has changed
+# In other states the node operates, is down on purpose, or has ended with an error.
+_WAITING = (NodeState.STARTING, NodeState.STANDBY, NodeState.SUSPENDED)
+
+
+class WaitNotice:
+    """Logs why one node does not operate, and again only if the reason changes."""
+
+    def __init__(self, core: NodeCore, cluster: str) -> None:
+        self._core, self._cluster = core, cluster
+        self._due_s: float | None = None
+        self._told = ""
+
+    def end(self) -> None:
+        """Note that the node does not wait, or that the log has said why in other words."""
+        self._due_s, self._told = None, ""
+
+    def check(self, now_s: float) -> None:
+        """Log the reason if it is due. Call it after each input while the node does not operate."""
+        membership = self._core.membership
+        is_told = membership.rule in VERSION_RULES and _log.isEnabledFor(
+            logging.INFO
+        )  # as an event
+        if membership.state not in _WAITING or membership.is_unconfirmed or is_told:
+            self.end()
+        elif self._due_s is None:
+            self._due_s = now_s + PATIENCE_S
+        elif now_s >= self._due_s:
+            from peerupgrade.core.explain.waiting import waiting_text  # most nodes never wait
+
+            text = waiting_text(self._core, now_s, self._cluster)
+            self._due_s = now_s + (PATIENCE_S if text == self._told else _REPEAT_S)
+            if text != self._told:
+                self._told = text
+                _log.warning("%s: %s", membership.config.id, text)
+
+    def tell_awaited(self, goal: str) -> None:
+        """Log that the program has been waiting until the cluster reaches a goal."""
+        membership = self._core.membership
+        record = membership.newest_record
+        if record is None or record.acting is None:
+            return  # the node itself waits, and says so
+        why = "`peerupgrade why`"
+        if not membership.config.address:
+            why = f"After `await node.serve()`, {why}"
+        _log.warning(
+            "%s: The program waits until %s. The cluster acts at %s, and its data is at %s. It"
+            " moves on once every member has the new release. %s shows what holds it back.",
+            *(membership.config.id, goal, record.acting, record.data, why),
+        )
