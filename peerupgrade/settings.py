@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
 from msgspec import Meta
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.declarations import PATH, Count, Seconds, about, check_all, declarations
@@ -79,6 +80,7 @@ class Settings:
             "The node runs in a container that comes and goes. It has a generated name, writes no"
             " file, and serves through outages of the store. Other defaults apply: lease_s 30,"
             " bake_s 900, and neither listen nor gossip.",
+            level=levels.ANY,
         ),
     ] = False
     observer: Annotated[
@@ -87,6 +89,7 @@ class Settings:
             NODE,
             "The node never causes a raise, because its process is no server but, for example, a"
             " release command. It is ephemeral, and asks for no bake time.",
+            level=levels.ANY,
         ),
     ] = False
     cluster: Annotated[
@@ -119,11 +122,16 @@ class Settings:
             VERSION,
             "Names of the changes that need a gate, oldest first, to use in place of versions. In a"
             " program, the last one is the installed version. Only append to them.",
+            level=levels.ANY,
         ),
     ] = _NO_CHANGES
     build: Annotated[
         _Shown,
-        about(VERSION, "Text that `members` shows, such as a commit. It never decides anything."),
+        about(
+            VERSION,
+            "Text that `members` shows, such as a commit. It never decides anything.",
+            level=levels.ANY,
+        ),
     ] = ""
     lowest_supported: Annotated[
         str,
@@ -161,6 +169,7 @@ class Settings:
             STORE,
             "Previous store of the cluster, if it moves to this one without its data: the node"
             " brings what it has persisted.",
+            level=levels.ANY,
         ),
     ] = field(default="", repr=False)
     lock_servers: Annotated[
@@ -192,6 +201,7 @@ class Settings:
             STORE,
             "Partitions of the shared data of a new cluster. A Redis Cluster spreads them over its"
             " servers. `data repartition` changes their number.",
+            level=levels.PARTITIONS,
         ),
     ] = 1
     conversion_pace: Annotated[
@@ -220,6 +230,7 @@ class Settings:
             MEMBERSHIP,
             "Seconds for which all members must have a newer release, and be healthy, before the"
             " acting version rises. The longest time of any member applies.",
+            level=levels.BAKE_TIME,
         ),
     ] = _NO_SECONDS
     guard_max_s: Annotated[

@@ -25,7 +25,7 @@ Count: TypeAlias = Annotated[int, Meta(ge=1)]
 PATH = Meta(extra={"path": True})  # marks paths, and lists of them
 
 
-def about(
+def about(  # noqa: PLR0913 - each is one optional property of a declaration
     group: str,
     description: str,
     *,
@@ -34,6 +34,7 @@ def about(
     instead_of: str = "",
     secret: bool = False,
     deprecated: str = "",
+    level: int = 1,
 ) -> Meta:
     """Describe a field.
 
@@ -45,6 +46,7 @@ def about(
         instead_of: name of the setting that it is an alternative to.
         secret: not available as an option, which every user of the machine could see.
         deprecated: what to give instead.
+        level: The protocol level from which all members respect it; see `core/model/levels.py`.
     """
     if empty:
         description += f" Empty: {empty}."
@@ -57,6 +59,7 @@ def about(
         "instead_of": instead_of,
         "secret": secret,
         "deprecated": deprecated,
+        "level": level,
     }
     return Meta(description=description, extra=extra)
 
@@ -88,6 +91,7 @@ class Declaration:
     hidden: bool
     deprecated: str
     is_path: bool
+    level: int
 
     @property
     def is_table(self) -> bool:
@@ -131,6 +135,7 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
             secret=extra["secret"],
             hidden=not field.repr,
             deprecated=extra["deprecated"],
+            level=extra["level"],
             is_path=extra.get("path", False),
         )
     return found

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 from msgspec import Meta, Struct
 
 from peerupgrade.agent.config.command_line import command_label, split_command
+from peerupgrade.core.model import levels
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.declarations import PATH, Count, Seconds, about, check_all, declarations
 from peerupgrade.settings import HTTP, STORE, VERSION
@@ -79,6 +80,7 @@ class AgentSettings:
             " PEERUPGRADE_VERSION). It is asked about the installed release, and about the one that"
             " an upgrade is planned, started or prepared for.",
             instead_of="lowest_supported",
+            level=levels.ANY,
         ),
     ] = ""
 
@@ -118,6 +120,7 @@ class AgentSettings:
             " socket. The program gets the sockets as from systemd (LISTEN_FDS). In an upgrade the"
             " new release then starts beside the old one, which serves until the new one is"
             " healthy.",
+            level=levels.ANY,
         ),
     ] = ()
     run_stop_s: Annotated[
@@ -133,6 +136,7 @@ class AgentSettings:
             PROGRAM,
             "Signal that stops the program. Some servers finish their requests only on another one"
             " than SIGTERM, such as SIGQUIT.",
+            level=levels.ANY,
         ),
     ] = "SIGTERM"
     healthy_after_s: Annotated[
@@ -160,6 +164,7 @@ class AgentSettings:
             "Command that runs once for the cluster, on the master, before the acting version rises"
             " to {version}. PEERUPGRADE_VERSION and PEERUPGRADE_PREVIOUS are in its environment. It"
             " has no time limit, and is repeated until it succeeds.",
+            level=levels.ANY,
         ),
     ] = ""
     migration_command: Annotated[
@@ -169,6 +174,7 @@ class AgentSettings:
             "Like before_command, but it runs after every member has confirmed {version}. The"
             ' cluster cannot be rolled back after it, unless its last line is "peerupgrade:'
             ' rollback is safe".',
+            level=levels.ANY,
         ),
     ] = ""
     version_url: Annotated[
@@ -276,6 +282,7 @@ class AgentSettings:
             UPGRADE,
             "Commands that `peerupgrade restart --task NAME` runs on one node after the other, such"
             ' as reboot = "systemctl reboot".',
+            level=levels.TASKS,
         ),
     ] = field(default_factory=dict)
     reboot_tasks: Annotated[
@@ -284,6 +291,7 @@ class AgentSettings:
             UPGRADE,
             "Names of the tasks that always reboot the machine. After such a task, the node stays"
             " drained until the machine has started again.",
+            level=levels.ANY,
         ),
     ] = ()
     is_done_command: Annotated[
@@ -328,6 +336,7 @@ class AgentSettings:
             NOTIFICATIONS,
             "Format of these requests: json has all fields; the others are what that chat program"
             " accepts.",
+            level=levels.ANY,
         ),
     ] = "json"
     notify_key: Annotated[
@@ -340,7 +349,9 @@ class AgentSettings:
     ] = field(default="", repr=False)
     notify_proxy: Annotated[
         _Url,
-        about(NOTIFICATIONS, "URL of an HTTP proxy for these requests.", secret=True),
+        about(
+            NOTIFICATIONS, "URL of an HTTP proxy for these requests.", secret=True, level=levels.ANY
+        ),
     ] = field(default="", repr=False)
     notify_command: Annotated[
         str,

@@ -9,6 +9,7 @@ from msgspec import Struct
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Admit, Report
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import (
     Health,
     HealthState,
@@ -20,8 +21,6 @@ from peerupgrade.core.model.notes import BAKE_NOTE
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
-
-_BAKE_LEVEL = 4
 
 
 class Reported(Struct, frozen=True):
@@ -80,7 +79,7 @@ def reported_health(
     config: NodeConfig, health: Health | None, record: ClusterRecord | None
 ) -> Health | None:
     """Return the health to report, which holds the acting version for older masters (R50)."""
-    if not config.bake_ms or record is None or record.level >= _BAKE_LEVEL:
+    if not config.bake_ms or record is None or record.level >= levels.BAKE_TIME:
         return health
     if record.floor is None or config.installed <= record.floor or not is_healthy(health):
         return health

@@ -9,6 +9,15 @@ To add something that older releases cannot read (a field that they must respect
 argument of a script), increase `HIGHEST_LEVEL`, and use it only where the level of the record is
 high enough. `LOWEST_LEVEL` never rises: what any release has stored must open in all later ones.
 
+Whatever some kept release does not know declares its level where it is defined:
+
+    task: Annotated[str, levels.TASKS] = ""                      a stored field
+    stages: Annotated[str, about(..., level=levels.SCHEDULES)]   an option or a setting
+
+`levels.ANY` declares that older releases do no harm by ignoring it. Without a declaration, every
+release must know it. `tests/releases/test_levels.py` compares all this with the kept releases. An
+option of a rollout is refused below its level; the rule that writes any other field must ask first.
+
     1  release 0.1
     2  masters respect freezes, and rollouts with stages, a start time, an order or a probation;
        shared data can have partitions; members acknowledge a floor directly to the master
@@ -23,6 +32,19 @@ LOWEST_LEVEL = 1
 HIGHEST_LEVEL = 4
 
 
+class Level(int):
+    """The protocol level from which every member of a cluster respects a feature."""
+
+
+ANY = Level(0)
+SCHEDULES = Level(2)  # freezes, stages, start times, orders, probations and prepare-only rollouts
+PARTITIONS = Level(2)
+TASKS = Level(3)
+DOWNGRADE_ROLLOUTS = Level(3)
+PREPARED_DOWNGRADES = Level(4)
+BAKE_TIME = Level(4)
+
+
 def level_with(partitions: int) -> int:
     """Return the lowest level of a cluster whose shared data has so many partitions."""
-    return 2 if partitions > 1 else LOWEST_LEVEL
+    return int(PARTITIONS) if partitions > 1 else LOWEST_LEVEL

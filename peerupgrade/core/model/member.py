@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
+from typing import Annotated
 
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.notes import HealthWait, SwitchObstacle, read_failure, read_wait
 from peerupgrade.core.model.rollout import TurnProgress
@@ -84,7 +86,7 @@ class Member(Struct, frozen=True):
     highest_level: int = LOWEST_LEVEL
     release: str = ""  # of peerupgrade, for people
     prepares: bool = False  # whether it has a prepare step
-    bake_ms: int = 0  # the bake time that it asks for (R50)
+    bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
     number: int = 0  # of its latest request; older ones that arrive late are refused
     verification: int = 0  # id of the quarantine in which it last attached
     joined_at_ms: int = 0
@@ -156,7 +158,9 @@ class Tombstone(Struct, frozen=True):
     by: str
     reason: str
     at_ms: int
-    by_lease: bool = False  # whether the master excluded it because its lease had ended
+    by_lease: Annotated[bool, levels.ANY] = (
+        False  # whether the master excluded it because its lease had ended
+    )
 
 
 def is_healthy(health: Health | None) -> bool:

@@ -10,10 +10,11 @@ mastership a new epoch at the same revision.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeGuard
+from typing import TYPE_CHECKING, Annotated, TypeGuard
 
 from msgspec import Struct
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.hooks import Job, StepPhase
 from peerupgrade.core.model.levels import LOWEST_LEVEL
@@ -65,7 +66,7 @@ class Downgrade(Struct, frozen=True):
     at_ms: int
     formats: tuple[str, ...] = ()
     formats_enforced: bool = False
-    rollout: Rollout | None = None
+    rollout: Annotated[Rollout | None, levels.DOWNGRADE_ROLLOUTS] = None
 
 
 class Probation(Struct, frozen=True):
@@ -136,7 +137,9 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     completion: CompletedUpgrade | None = None
     rollout: Rollout | None = None
     rollout_end: EndedRollout | None = None
-    task_end: EndedRollout | None = None  # apart, because the last upgrade may be rolled back
+    task_end: Annotated[EndedRollout | None, levels.TASKS] = (
+        None  # apart, because the last upgrade may be rolled back
+    )
     downgrade: Downgrade | None = None
     downgrades: int = 0  # how often the acting version was lowered; see `acting_order`
     downgraded_from: Version | None = None  # until all members have confirmed a downgrade
@@ -150,15 +153,15 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     scheme: str = PEP440.text  # R35: the version scheme of all members; see `Scheme.text`
     level: int = LOWEST_LEVEL  # R36: of the protocol; see `levels`
     level_revision: int = 0  # of the record that raised it
-    freezes: tuple[Freeze, ...] = ()
-    probation: Probation | None = None
+    freezes: Annotated[tuple[Freeze, ...], levels.SCHEDULES] = ()
+    probation: Annotated[Probation | None, levels.SCHEDULES] = None
     withdrawn_revision: int = 0  # of the record that took the last probation back
-    partitions: int = 1  # of the shared data; see `partitions`
+    partitions: Annotated[int, levels.PARTITIONS] = 1  # of the shared data; see `partitions`
     layout: int = 0  # the number of the layout; odd while no shared data may be written (R39)
-    repartition: Repartition | None = None
+    repartition: Annotated[Repartition | None, levels.PARTITIONS] = None
     # Era and members' revision of the last exclusion, if there are partitions; see `store/fence`.
     exclusion: tuple[int, int] = (0, 0)
-    bake: Bake | None = None
+    bake: Annotated[Bake | None, levels.BAKE_TIME] = None
 
     @property
     def era(self) -> int:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 from functools import cached_property
+from typing import Annotated
 
 from msgspec import Struct
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout_kinds import (
     RolloutKind,
@@ -70,10 +72,10 @@ class TurnProgress(Struct, frozen=True):
     state: TurnState = TurnState.RUNNING
     attempt: int = 1
     note: str = ""
-    restores: bool = False
-    partly_installed: bool = False
-    task: str = ""
-    undo_began: int | None = None
+    restores: Annotated[bool, levels.ANY] = False
+    partly_installed: Annotated[bool, levels.ANY] = False
+    task: Annotated[str, levels.TASKS] = ""
+    undo_began: Annotated[int | None, levels.ANY] = None
 
     @property
     def is_out_of_service(self) -> bool:
@@ -131,8 +133,8 @@ class Turn(Struct, frozen=True):
     attempt: int = 1
     abandoned: bool = False
     interrupts: int = 0
-    restores: bool = False
-    task: str = ""
+    restores: Annotated[bool, levels.ANY] = False
+    task: Annotated[str, levels.TASKS] = ""
 
 
 class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properties
@@ -185,12 +187,12 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     turns_done: int = 0
     turns_duration_ms: int = 0
     preparing: tuple[Turn, ...] = ()
-    prepare_only: bool = False
+    prepare_only: Annotated[bool, levels.SCHEDULES] = False
     stages_done: int = 0
     on_probation: bool = False
-    task: str = ""
-    downgrade: bool = False
-    lowers_later: bool = False
+    task: Annotated[str, levels.TASKS] = ""
+    downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
+    lowers_later: Annotated[bool, levels.PREPARED_DOWNGRADES] = False
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -307,9 +309,9 @@ class EndedRollout(Struct, frozen=True):
     turns_done: int = 0
     turns_duration_ms: int = 0
     prepare_only: bool = False
-    task: str = ""
-    downgrade: bool = False
-    all_left_out: bool = False
+    task: Annotated[str, levels.TASKS] = ""
+    downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
+    all_left_out: Annotated[bool, levels.ANY] = False
 
     @property
     def kind(self) -> RolloutKind:

@@ -16,6 +16,7 @@ from msgspec import Meta
 
 from peerupgrade.core.calendar.dates import check_moment, from_toml
 from peerupgrade.core.calendar.windows import check_window
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.stages import check_stages
 from peerupgrade.errors import ConfigError
@@ -25,7 +26,6 @@ _GROUP = "Strategy"
 NODES_MAX = 1000
 BUDGET = "^([1-9][0-9]{0,2}|1000)$|^([1-9][0-9]?|100)%$"  # a number of nodes, or a percentage
 _DURATION_S_MAX = 30 * 86400
-_OF_LEVEL_2 = ("probation_ms", "stages", "not_before", "order_by")
 
 _Nodes: TypeAlias = Annotated[int, Meta(ge=0, le=NODES_MAX, title="a number of nodes")]
 _Positive: TypeAlias = Annotated[int, Meta(ge=1, le=NODES_MAX, title="a number of nodes")]
@@ -97,6 +97,7 @@ class Strategy:
             "Probation: how long the provisional behaviour of the version is on before the acting"
             " version rises. Until then it can be taken back.",
             default="0s",
+            level=levels.SCHEDULES,
         ),
     ] = 0
     on_unhealthy: Annotated[
@@ -114,6 +115,7 @@ class Strategy:
             "Stages, for example 1,10%:1h,50%:30m: nodes to upgrade, and how long they must run"
             " before the next stage. Without a time the rollout pauses.",
             default="none",
+            level=levels.SCHEDULES,
         ),
     ] = ""
     preparing: Annotated[
@@ -131,6 +133,7 @@ class Strategy:
             'Time from which nodes may be taken down: 2026-12-20 22:00 (UTC), or "2026-12-20 22:00'
             ' Europe/Berlin".',
             default="now",
+            level=levels.SCHEDULES,
         ),
     ] = ""
     order_by: Annotated[
@@ -141,6 +144,7 @@ class Strategy:
             "Label whose values give the order of the nodes, such as wave. Nodes without it come"
             " last.",
             default="oldest version first, zone by zone",
+            level=levels.SCHEDULES,
         ),
     ] = ""
 
@@ -150,8 +154,13 @@ class Strategy:
         Returns:
             The level, and the options that need it.
         """
-        newer = [name for name in _OF_LEVEL_2 if getattr(self, name)]
-        return (2, ", ".join(newer)) if newer else (LOWEST_LEVEL, "")
+        needed = {
+            name: declared.level
+            for name, declared in declarations(Strategy).items()
+            if declared.level > LOWEST_LEVEL and getattr(self, name) != declared.default
+        }
+        highest = max(needed.values(), default=LOWEST_LEVEL)
+        return highest, ", ".join(name for name, level in needed.items() if level == highest)
 
     @property
     def delays_raise(self) -> bool:

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from peerupgrade.core.calendar.dates import parse_period
 from peerupgrade.core.messages.requests import SetFreezes
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.rules import Rule
@@ -58,7 +59,7 @@ def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
             )
         freezes, kind = others, HistoryKind.UNFROZEN
     else:
-        require_level(snapshot, 2, "a freeze")
+        require_level(snapshot, levels.SCHEDULES, "a freeze")
         if ends_ms <= snapshot.now_ms:
             raise RefusedError(
                 f"the period {period!r} is over", rule=Rule.PERIOD_OVER, hint="check its dates"

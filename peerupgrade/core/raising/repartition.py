@@ -23,6 +23,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetRepartition
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.core.model.record import ClusterRecord, Repartition
@@ -56,7 +57,7 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
             rule=Rule.FORMING,
             hint="peerupgrade why shows what blocks it",
         )
-    require_level(snapshot, 2, "partitions")
+    require_level(snapshot, levels.PARTITIONS, "partitions")
     if record.repartition is not None:
         raise RefusedError(
             f"records are already being moved to {record.repartition.to} partitions",

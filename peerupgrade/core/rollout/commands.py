@@ -20,6 +20,7 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.names import join_names, sort_naturally
@@ -72,7 +73,6 @@ from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
 from peerupgrade.errors import RefusedError
 
 _IN_ROLLBACK = {"budget", "budget_percent", "one_zone"}
-_TASK_LEVEL = 3
 
 
 class StartRollout(Struct, frozen=True):
@@ -288,7 +288,7 @@ def _check_idle(record: ClusterRecord) -> None:
 
 def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTask) -> Rollout:
     _check_idle(record)
-    require_level(snapshot, _TASK_LEVEL, "tasks")
+    require_level(snapshot, levels.TASKS, "tasks")
     require_level(snapshot, *command.strategy.needs_level())
     rollout = Rollout(record.next_id, record.acting, command.by, command.reason, snapshot.now_ms)
     rollout = replace(rollout, strategy=command.strategy, task=command.task)
@@ -347,7 +347,7 @@ def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
             rule=Rule.NOTHING_TO_DO,
             hint="give the nodes a prepare step, for example with the setting prepare_command",
         )
-    require_level(snapshot, 2, "prepare_only")
+    require_level(snapshot, levels.SCHEDULES, "prepare_only")
     return replace(rollout, prepare_only=True)
 
 

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
@@ -35,9 +36,6 @@ from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.reasons.rollout_reasons import abort_command, in_progress
 from peerupgrade.core.rollout.changes import changes_of, check_has_effect, leave_out
 from peerupgrade.errors import RefusedError
-
-_LEVEL = 3
-_PREPARES_FIRST_LEVEL = 4
 
 
 class StartDowngrade(Struct, frozen=True):
@@ -75,7 +73,7 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
 
 def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
     """True if a member has something to prepare, and every possible master would wait for it."""
-    return record.level >= _PREPARES_FIRST_LEVEL and any(
+    return record.level >= levels.PREPARED_DOWNGRADES and any(
         member.prepares and member.id not in rollout.skipped_set
         for member in snapshot.members.values()
     )
@@ -116,7 +114,7 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
     if not found and version < record.acting:
         found = obstacles(snapshot, version)
     try:
-        require_level(snapshot, _LEVEL, "a rollout of an older version")
+        require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
     except RefusedError as refusal:
         found.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.hint))
     newer = {member.id for member in snapshot.members.values() if member.installed > version}
