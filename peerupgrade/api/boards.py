@@ -79,7 +79,17 @@ class Boards:
 
     def _send(self, changes: Board) -> None:
         for viewer in self._viewers:
-            _put(viewer, self._latest.board if viewer.full() else changes)
+            _put(viewer, self._everything_again(viewer, changes) if viewer.full() else changes)
+
+    def _everything_again(self, viewer: asyncio.Queue[Board | None], changes: Board) -> Board:
+        """Return the whole state in place of a viewer's unread messages.
+
+        The viewer still shows the members that have left in those messages, so they are named.
+        """
+        missed = [*(viewer.get_nowait() for _ in range(viewer.qsize())), changes]
+        gone = {name for board in missed if board is not None for name in board.gone}
+        whole = self._latest.board
+        return replace(whole, gone=tuple(gone - {member.name for member in whole.members}))
 
 
 def _put(viewer: asyncio.Queue[Board | None], board: Board | None) -> None:

@@ -69,6 +69,25 @@ async def test_a_slow_viewer_gets_everything_again(monkeypatch):
         assert latest.members or latest.cluster.revision == 25
 
 
+async def test_a_slow_viewer_learns_of_a_member_that_left_meanwhile(monkeypatch):
+    monkeypatch.setattr(boards, "_UNREAD_MAX", 2)
+    node = FakeNode()
+    shared = Boards(node)
+    async with aclosing(shared.follow()) as slow, aclosing(shared.follow()) as quick:
+        shown = {one.name for one in (await anext(slow)).members}
+        for revision in range(20, 26):
+            node.knows(record=replace(RECORD, revision=revision), members={"n1": MEMBERS["n1"]})
+            while (
+                board := await anext(quick)
+            ).cluster is None or board.cluster.revision < revision:
+                pass
+        async for board in slow:
+            shown -= set(board.gone)
+            if board.cluster is not None and board.cluster.revision == 25:
+                break
+    assert shown == {"n1"}
+
+
 async def test_viewers_connect_again_if_the_node_fails():
     class Failing(FakeNode):
         async def follow(self):
