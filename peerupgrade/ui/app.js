@@ -3,7 +3,8 @@
 // STRATEGY before this script: the usual options of a rollout.
 
 const VIEWS = { now: "Now", rollout: "Rollout", raises: "Raises", data: "Data", history: "History" };
-const NAMES_MAX = 80; // more nodes are shown without their names
+const NAMES_MAX = 60; // the tiles of more nodes show only their version
+const VERSIONS_MAX = 600; // the tiles of more nodes have no text
 const ROWS_MAX = 100;
 const WHY_CHARS_MAX = 240; // the entry's own page has the rest
 const NODES_MAX = 25; // more are found by their name
@@ -26,26 +27,55 @@ function h(tag, attributes, ...children) {
   return element;
 }
 
-/** Change a part of the page to what it should be now, so that focus, selection and scrolling stay. */
+/** What a node of the document stands for. An element with `data-key` is never reused for anything else. */
+const identity = (node) => `${node.nodeName} ${node.id ?? ""} ${node.dataset?.key ?? ""}`;
+
+/**
+ * Make a part of the page equal to a freshly drawn one, so that focus, selection and scrolling stay.
+ *
+ * Nothing else may change these elements or keep state in them: whatever `patch` does not copy
+ * would survive in an element that shows something else by now.
+ */
 function patch(old, now) {
+  if (old.nodeType === Node.TEXT_NODE) {
+    if (old.data !== now.data) old.data = now.data;
+    return;
+  }
   for (const { name } of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   for (const name of ["onclick", "oninput"]) old[name] = now[name];
-  if (now.dataset.zone !== undefined) return; // see fillGrids
-  const before = [...old.childNodes];
-  const after = [...now.childNodes];
-  after.forEach((child, at) => {
-    const was = before[at];
-    if (!was) old.append(child);
-    else if (was.nodeName !== child.nodeName) was.replaceWith(child);
-    else if (child.nodeType !== Node.TEXT_NODE) patch(was, child);
-    else if (was.data !== child.data) was.data = child.data;
+  if (old.nodeName === "INPUT" && old.value !== now.value) old.value = now.value; // typing detaches it from the attribute
+  const unused = groupBy(old.childNodes, identity);
+  const children = [...now.childNodes].map((child) => {
+    const kept = unused.get(identity(child))?.shift();
+    if (kept) patch(kept, child);
+    return kept ?? child;
   });
-  before.slice(after.length).forEach((child) => child.remove());
+  // Remove first, so that the others need not move. An element that moves loses the focus.
+  for (const child of [...unused.values()].flat()) child.remove();
+  let next = old.firstChild;
+  for (const child of children) {
+    if (child === next) next = next.nextSibling;
+    else old.insertBefore(child, next);
+  }
 }
+
+function groupBy(items, keyOf) {
+  const groups = new Map();
+  for (const item of items) {
+    const key = keyOf(item);
+    if (!groups.has(key)) groups.set(key, []);
+    groups.get(key).push(item);
+  }
+  return groups;
+}
+
+/** A part of a view, which keeps its elements when other parts come and go. It is left out if it is empty. */
+const part = (key, ...children) => (children.flat(Infinity).some(Boolean) ? h("section", { class: key, "data-key": key }, children) : null);
 
 const words = (text) => (text || "").replaceAll("_", " ");
 const number = (value) => (value ?? 0).toLocaleString("en-GB");
+const nodes = (count) => `${number(count)} ${count === 1 ? "node" : "nodes"}`;
 const inOrder = new Intl.Collator("en", { numeric: true }).compare;
 
 function span(seconds) {
@@ -60,13 +90,14 @@ function span(seconds) {
   return `${whole} ${unit}${rest ? ` ${rest} ${belowUnit}` : ""}`;
 }
 
-const since = (atMs) => (atMs ? span(Math.max(0, Date.now() + state.skewMs - atMs) / 1000) : "-");
+const clockMs = () => Date.now() + state.skewMs; // the time of the store
+const since = (atMs) => (atMs ? span(Math.max(0, clockMs() - atMs) / 1000) : "-");
 const moment = (atMs) => (atMs ? new Date(atMs).toLocaleString("en-GB") : "-");
 
 function table(heads, rows) {
   const cells = (tag, row) => row.map((cell, at) => h(tag, tag === "th" ? { scope: "col" } : { "data-head": heads[at], class: ["", "-", null, undefined].includes(cell) ? "none" : null }, cell ?? "-"));
   const body = rows.map((row) => h("tr", {}, cells("td", row)));
-  return h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": heads.join(", ") },
+  return h("div", { class: "scroll", "data-key": heads.join(), tabindex: 0, role: "region", "aria-label": heads.join(", ") },
     h("table", {}, h("thead", {}, h("tr", {}, cells("th", heads))), h("tbody", {}, body)));
 }
 
@@ -156,7 +187,7 @@ function receive(board) {
 
 const REASON = { name: "reason", label: "Reason, for the history", required: true };
 const ACTIONS = {
-  hold: ["Hold the acting version", "v1/hold", "No node switches to a newer version until somebody releases the hold.", REASON],
+  hold: ["Hold the acting version", "v1/hold", "No node switches to a newer version until an operator releases the hold.", REASON],
   release: ["Release the hold", "v1/release", "The acting version may rise again.", REASON],
   start: ["Start a rollout", "v1/upgrade/start", "Every node is taken down, upgraded and brought back, in the order of the plan.",
     { name: "version", label: "Version to install", required: true }, { name: "strategy.budget", label: "Nodes that may be down at the same time", value: STRATEGY.budget, type: "number", min: 1 },
@@ -183,7 +214,8 @@ const ABOUT_ONE = ["retry", "skip", "exclude"];
 /** A button for an action on the whole cluster, or on these nodes. */
 function actionButton(action, subjects = []) {
   const names = ABOUT_ONE.includes(action) ? subjects : [];
-  return h("button", { type: "button", click: () => open(action, names) }, titleOf(action, names));
+  // With its key, a button that has the focus never turns into another action.
+  return h("button", { type: "button", "data-key": action, click: () => open(action, names) }, titleOf(action, names));
 }
 
 const titleOf = (action, names) => ACTIONS[action][0] + (names.length > 3 ? `: ${names.length} nodes` : names.length ? `: ${names.join(", ")}` : "");
@@ -279,72 +311,127 @@ function sorted() {
   return state.names.map((name) => state.members.get(name)).filter((one) => one.registered !== false);
 }
 
-function versionOrder() {
-  const found = Object.keys(state.cluster?.members_by_installed || {});
-  return new Map(found.map((version, at) => [version, Math.min(at, 4)]));
+/** The colour of a release: "new" or "old" during an upgrade, "other" for a third one, and else "same". */
+function colourOf(version) {
+  const { cluster, upgrade: { rollout } } = state;
+  const installed = Object.keys(cluster.members_by_installed); // the newest comes first
+  const target = rollout && !rollout.task ? rollout.version : null;
+  if (!target && !cluster.upgrade && installed.length <= 1) return "same";
+  if (rollout?.downgrade) return version === target ? "old" : "new";
+  if (version === (target ?? installed[0])) return "new";
+  return version === installed.at(-1) || version === cluster.acting ? "old" : "other";
 }
 
-/** Show one member in its cell; most members have not changed since the last time. */
-function fill(cell, member, order, named) {
-  const hasFailed = member.state === "unhealthy" && !state.upgrade?.rollout;
-  const version = hasFailed || state.urgent.has(member.name) ? "urgent" : `v${order.get(member.installed) ?? 4}`;
-  if (cell.member === member && cell.version === version) return;
-  const mark = version === "urgent" ? "!" : isDown(member) ? "\u2026" : "";
-  Object.assign(cell, { member, version });
-  cell.className = version + (member.operating === member.installed ? "" : " waits");
-  cell.title = `${member.name}: ${member.installed} installed, operates at ${member.operating || "nothing"}, ${words(member.state)}`;
-  cell.textContent = named ? `${mark} ${member.name}` : mark;
+/** The three versions, in the order in which an upgrade changes them. */
+function versions() {
+  const { members_by_installed: installed, acting, raising_to: next, provisional, settled, data } = state.cluster;
+  const card = (name, value, note) => h("div", {}, h("dt", {}, name), h("dd", {}, value), h("dd", { class: "note" }, note));
+  const releases = Object.entries(installed).map(([version, count]) =>
+    [h("span", { class: "release" }, h("b", { class: colourOf(version) }, version), " ", h("small", {}, `on ${nodes(count)}`)), " "]);
+  const change = next ? `Rising to ${next}` : provisional ? `${provisional} is on probation` : acting && settled === false ? "The nodes are switching to it" : "";
+  return h("dl", { class: "versions" },
+    card("Installed", releases.length ? releases : "none", "The software on the nodes"),
+    card("Acting version", acting || "none yet", change || "How the whole cluster behaves"),
+    card("Data version", data || "none yet", "The oldest format in shared data"));
 }
 
-/** Fill the grids of all zones, which `patch` leaves alone. */
-function fillGrids() {
-  const order = versionOrder();
-  const zones = group(sorted());
-  const named = state.members.size <= NAMES_MAX;
-  for (const grid of document.querySelectorAll("[data-zone]")) {
-    const members = zones.get(grid.dataset.zone) || [];
-    while (grid.childElementCount > members.length) grid.lastChild.remove();
-    while (grid.childElementCount < members.length) grid.append(h("i"));
-    members.forEach((member, at) => fill(grid.children[at], member, order, named));
+function rolloutTitle({ task, version, rollback, downgrade, prepare_only: onlyPrepares }) {
+  if (task) return `Task ${task}`;
+  if (rollback) return `Rollback of ${version}`;
+  return `${downgrade ? "Rollback to" : onlyPrepares ? "Preparation of" : "Upgrade to"} ${version}`;
+}
+
+const timeLeft = (seconds) => (seconds > 0 ? `about ${span(Math.max(1, seconds))} left` : "");
+
+/** What the cluster works on: a title, the share that is done, and a note. Null if it is at rest. */
+function work() {
+  const { cluster, upgrade: { rollout } } = state;
+  if (rollout) {
+    const note = rollout.pause ? `paused for ${since(rollout.pause.at_ms)}` : timeLeft(rollout.remaining_s) || "time left not known yet";
+    return [rolloutTitle(rollout), rollout.done / (rollout.total || 1), note];
   }
-}
-
-function grid(members) {
-  const named = members.length <= NAMES_MAX;
-  const zones = [...group(members)].sort(([a], [b]) => inOrder(a, b));
-  const parts = zones.map(([zone, inside]) => [
-    zone || zones.length > 1 ? h("h3", {}, zone ? `Zone ${zone}` : "No zone") : null,
-    h("div", { class: named ? "cells" : "cells many", role: "img", "aria-label": summary(inside), "data-zone": zone }),
-  ]);
-  const legend = [...versionOrder()].map(([version, at]) => h("span", {}, h("i", { class: `v${at}` }), `${version} on ${number(state.cluster.members_by_installed[version])}`));
-  return [h("p", { class: "legend" }, legend, h("span", {}, h("i", { class: "v0 waits" }), "waits for the acting version"), h("span", {}, h("i", { class: "v0" }, "\u2026"), "does not serve now"), h("span", {}, h("i", { class: "urgent" }, "!"), "needs an operator")), parts];
-}
-
-function group(members) {
-  const zones = new Map();
-  for (const one of members) {
-    if (!zones.has(one.zone)) zones.set(one.zone, []);
-    zones.get(one.zone).push(one);
+  const installed = Object.entries(cluster.members_by_installed);
+  if (installed.length > 1) return [`Upgrade to ${installed[0][0]}`, installed[0][1] / cluster.member_count, ""];
+  const { bake } = cluster;
+  if (bake?.ends_at_ms > clockMs()) {
+    const leftMs = bake.ends_at_ms - clockMs();
+    return [`Bake time of ${bake.version}`, 1 - leftMs / (bake.ends_at_ms - bake.began_at_ms), timeLeft(leftMs / 1000)];
   }
-  return zones;
+  const converted = cluster.acting !== cluster.data && cluster.collections?.find((one) => one.to_convert);
+  return converted ? [`Conversion of ${converted.name}`, converted.progress ?? 0, timeLeft(converted.remaining_s)] : null;
+}
+
+function progress() {
+  const [title, share, note] = work() || [];
+  if (!title) return null;
+  return h("div", { class: "progress", "data-key": "progress" },
+    h("p", {}, h("strong", {}, title), " ", h("span", {}, [`${Math.floor(share * 100)} %`, note].filter(Boolean).join(", "))),
+    h("progress", { max: 1, value: share, "aria-label": title }));
+}
+
+const rolloutButtons = (rollout) => [actionButton(rollout.pause ? "resume" : "pause"), actionButton("abort")];
+
+/** The tile of a member. `turn` is its place in the rollout, if there is one. */
+function tile(member, turn, size) {
+  const isUrgent = state.urgent.has(member.name) || (member.state === "unhealthy" && !state.upgrade.rollout);
+  const hasTurn = turn?.state === "in_progress";
+  const isOut = hasTurn || isDown(member);
+  const doing = hasTurn && turn.step ? `step: ${turn.step}` : words(member.state);
+  const mark = isUrgent ? "!" : isOut ? "\u2026" : "";
+  const content = {
+    named: () => [h("span", {}, member.name), h("b", {}, member.installed), h("small", {}, `${isUrgent ? "! " : ""}${doing}`)],
+    many: () => mark || h("span", {}, member.installed),
+    crowd: () => mark,
+  };
+  const title = `${member.name} has ${member.installed} installed and operates at ${member.operating || "no version"} (${doing})`;
+  const looks = [colourOf(member.installed), isOut && "down", isUrgent && "urgent"].filter(Boolean).join(" ");
+  return h("i", { class: looks, "data-key": member.name, title }, content[size]());
+}
+
+function tiles(members) {
+  const size = members.length <= NAMES_MAX ? "named" : members.length <= VERSIONS_MAX ? "many" : "crowd";
+  const turns = new Map(state.upgrade.rollout?.members.map((one) => [one.name, one]));
+  const zones = [...groupBy(members, (one) => one.zone)].sort(([a], [b]) => inOrder(a, b));
+  const key = (looks, mark, text) => h("span", {}, h("i", { class: looks }, mark), text);
+  return [
+    zones.map(([zone, inside]) => [
+      zone || zones.length > 1 ? h("h3", {}, zone ? `Zone ${zone}` : "No zone") : null,
+      h("div", { class: `cells ${size}`, role: "img", "aria-label": summary(inside), "data-zone": zone }, inside.map((one) => tile(one, turns.get(one.name), size))),
+    ]),
+    // Tiles with names explain themselves.
+    size === "named" ? null : h("p", { class: "legend" }, Object.keys(state.cluster.members_by_installed).map((version) => key(colourOf(version), "", version)),
+      key("down", "\u2026", "is down, or being upgraded"), key("urgent", "!", "needs an operator")),
+  ];
 }
 
 function summary(members) {
-  const count = new Map();
-  for (const one of members) {
-    const text = `${one.installed} ${words(one.state)}`;
-    count.set(text, (count.get(text) || 0) + 1);
-  }
-  return `${members.length} nodes: ${[...count].map(([text, times]) => `${times} with ${text}`).join(", ")}`;
+  const groups = groupBy(members, (one) => `${one.installed} ${words(one.state)}`);
+  return `${nodes(members.length)}: ${[...groups].map(([text, inside]) => `${inside.length} with ${text}`).join(", ")}`;
 }
 
-function concerns(found = state.concerns) {
-  if (!found.length) return [];
-  return [h("h2", {}, "What it waits for"), h("ul", { class: "concerns" }, found.map((one) =>
-    h("li", { class: one.urgent ? "urgent" : null },
-      h("strong", {}, words(one.code), one.subjects.length > 3 ? `: ${one.subjects.length} nodes` : one.subjects.length ? `: ${one.subjects.join(", ")}` : "", one.since_ms ? `, for ${since(one.since_ms)}` : ""),
-      h("p", {}, one.evidence), one.remedy ? h("p", {}, `To do: ${one.remedy}`) : null,
-      buttons(one.actions.map((action) => actionButton(action, one.subjects))))))];
+const remedyOf = (concern) => [
+  concern.remedy && !concern.in_progress ? h("p", {}, `What to do: ${concern.remedy}`) : null,
+  buttons(concern.actions.map((action) => actionButton(action, concern.subjects))),
+];
+
+/** The headline. It tells of the first concern, so the rest of that concern belongs here, and in no list. */
+function banner({ state: how, text }) {
+  const first = how === "unknown" ? null : state.concerns[0];
+  return h("div", { id: "banner", class: how },
+    h("p", { id: "headline", role: "status", class: how }, text),
+    first && [text.includes(first.evidence) ? null : h("p", {}, first.evidence),
+      first.since_ms && !first.in_progress ? h("p", { class: "dim" }, `This has lasted ${since(first.since_ms)}.`) : null, remedyOf(first)]);
+}
+
+/** The concerns after the first one; `codes` can choose among them. */
+function concerns(codes) {
+  const found = state.concerns.slice(1).filter((one) => !codes || codes.includes(one.code));
+  if (!found.length) return null;
+  const subjects = ({ subjects: names }) => (names.length > 3 ? `: ${nodes(names.length)}` : names.length ? `: ${names.join(", ")}` : "");
+  return part("waiting", h("h2", {}, "It also waits for"), h("ul", { class: "concerns" }, found.map((one) =>
+    h("li", { class: one.urgent ? "urgent" : null, "data-key": one.code },
+      h("strong", {}, words(one.code), subjects(one), one.since_ms ? `, for ${since(one.since_ms)}` : ""),
+      h("p", {}, one.evidence), remedyOf(one)))));
 }
 
 function memberTable(members) {
@@ -358,7 +445,8 @@ function memberTable(members) {
 }
 
 function filterField(label) {
-  return h("label", {}, `${label} `, h("input", { type: "search", value: state.filter, input: (event) => { state.filter = event.target.value; draw(); } }));
+  const input = h("input", { type: "search", value: state.filter, input: (event) => { state.filter = event.target.value; draw(); } });
+  return h("p", { "data-key": label }, h("label", {}, `${label} `, input));
 }
 
 /** The nodes of a rollout; in a large one, those that are done are only in the timeline. */
@@ -374,16 +462,18 @@ function rolloutTable(members) {
 
 const DRAWN = {
   now() {
-    const { cluster } = state;
+    const { cluster, upgrade: { rollout } } = state;
     const members = sorted();
     return [
-      facts([
-        ["Acting version", cluster.acting || "none yet"], ["Rising to", cluster.raising_to], ["On probation", cluster.provisional],
-        ["Data version", cluster.data],
-        ["Nodes", number(members.length)], ["Master", cluster.master], ["Hold", cluster.hold && `${cluster.hold.by}: ${cluster.hold.reason}`],
-      ]),
-      buttons(cluster.hold ? actionButton("release") : actionButton("hold"), state.upgrade?.rollout ? null : actionButton("start")),
-      concerns(), h("h2", {}, "Nodes"), grid(members), h("p", {}, filterField("Find nodes")), memberTable(members),
+      versions(),
+      part("nodes", progress(),
+        h("div", { class: "heading", "data-key": "heading" }, h("h2", {}, nodes(members.length)),
+          buttons(rollout ? rolloutButtons(rollout) : actionButton("start"), actionButton(cluster.hold ? "release" : "hold"))),
+        tiles(members)),
+      concerns(),
+      part("details", h("h2", {}, "Details"),
+        h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${reasonOf(cluster.hold)}`),
+        filterField("Find nodes"), memberTable(members)),
     ];
   },
 
@@ -396,12 +486,10 @@ const DRAWN = {
       buttons(actionButton("start"), actionButton("restart"))];
     const chosen = Object.entries(rollout.strategy || {}).filter(([, value]) => value && value.length !== 0);
     return [
-      facts([rollout.task ? ["Task", rollout.task] : ["To version", rollout.version], ["Nodes done", `${rollout.done} of ${rollout.total}`], ["Started", `${since(rollout.started_at_ms)} ago, by ${rollout.by}`],
-        ["Time left", rollout.remaining_s && `about ${span(rollout.remaining_s)}`], ["Paused", rollout.pause && `for ${since(rollout.pause.at_ms)}, by ${rollout.pause.by}`], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]]),
-      h("p", {}, h("progress", { max: rollout.total, value: rollout.done, "aria-label": "Nodes done" })),
-      buttons(rollout.pause ? actionButton("resume") : actionButton("pause"), actionButton("abort")),
-      concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(), h("h2", {}, "Nodes, in their order"),
-      rolloutTable(rollout.members),
+      part("nodes", progress(), buttons(rolloutButtons(rollout)),
+        facts([["Started", `${since(rollout.started_at_ms)} ago, by ${rollout.by}`], ["Paused by", rollout.pause?.by], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]])),
+      concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(),
+      part("order", h("h2", {}, "Nodes, in their order"), rolloutTable(rollout.members)),
       h("p", { class: "dim" }, `Options: ${chosen.map(([name, value]) => `${words(name)} ${value}`).join(", ")}`), ended,
     ];
   },
@@ -431,7 +519,7 @@ const DRAWN = {
         facts([["To convert", number(one.to_convert)], ["Time left", one.to_convert ? `about ${span(one.remaining_s)}` : null], ["By", one.to_convert ? one.converter : null],
           ["Could not be converted", one.parked ? number(one.parked) : null], ["Set aside", one.skipped ? number(one.skipped) : null]])]),
       steps?.length ? [h("h2", {}, "Steps"), table(["Version", "Step", "Progress", "Problem"], steps.map((one) => [one.version, `${words(one.phase)} ${one.name}`, one.finished ? "done" : `${Math.round((one.progress || 0) * 100)} %`, one.failure]))] : [],
-      concerns(state.concerns.filter((one) => ["parked", "no_codec", "converting", "migration", "before_step"].includes(one.code))),
+      concerns(["parked", "no_codec", "converting", "migration", "before_step"]),
     ];
   },
 
@@ -443,7 +531,7 @@ const DRAWN = {
     const why = ({ id, inputs }) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
     const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one)]);
     return [
-      chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : h("p", {}, filterField("Find entries")),
+      chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : filterField("Find entries"),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),
       buttons(h("button", { type: "button", click: () => save("history.json", "application/json", JSON.stringify(found, null, 2)) }, "Save as JSON")),
     ];
@@ -479,9 +567,9 @@ async function loadTimeline() {
   draw();
 }
 
-const timeline = () => (state.timeline ? [h("h2", {}, "Timeline"),
+const timeline = () => (state.timeline ? part("picture", h("h2", {}, "Timeline"),
   h("p", {}, h("img", { class: "timeline", src: `data:image/svg+xml,${encodeURIComponent(state.timeline)}`, alt: "Steps of each node over time" })),
-  buttons(h("button", { type: "button", click: () => save("rollout.svg", "image/svg+xml", state.timeline) }, "Save the picture"))] : null);
+  buttons(h("button", { type: "button", click: () => save("rollout.svg", "image/svg+xml", state.timeline) }, "Save the picture"))) : null);
 
 const LOADED = { rollout: loadTimeline, history: loadHistory, raises: loadRaises };
 
@@ -512,12 +600,11 @@ function draw() {
     const problem = state.lost || state.note;
     patch(byId("connection"), h("p", { id: "connection", role: "status", class: problem ? "lost" : "" }, problem || `Live from ${state.answeredBy}`));
     if (!state.cluster) return;
-    const { state: how, text } = state.lost ? { state: "unknown", text: "The state of the cluster is not known" } : state.headline;
+    const headline = state.lost ? { state: "unknown", text: "The state of the cluster is not known" } : state.headline;
     byId("name").textContent = state.name;
-    document.title = `${how === "urgent" ? "! " : ""}${state.name} - peerupgrade`;
-    const parts = DRAWN[name]();
-    patch(byId("main"), h("main", { id: "main", tabindex: -1 }, h("p", { id: "headline", role: "status", class: how }, text), h("h1", {}, VIEWS[name]), parts));
-    fillGrids();
+    document.title = `${headline.state === "urgent" ? "! " : ""}${state.name} - peerupgrade`;
+    const shown = h("div", { "data-key": name }, DRAWN[name]());
+    patch(byId("main"), h("main", { id: "main", tabindex: -1 }, h("h1", {}, VIEWS[name]), banner(headline), shown));
   });
 }
 
@@ -530,6 +617,10 @@ function enter() {
 
 takeToken();
 addEventListener("hashchange", enter);
+byId("skip").onclick = (event) => {
+  event.preventDefault(); // the address names the view
+  byId("main").focus();
+};
 setInterval(() => {
   if (view().name === "rollout" && state.upgrade?.rollout) loadTimeline();
   draw();

@@ -70,7 +70,7 @@ async def test_an_upgrade_is_run_understood_and_finished_on_the_page(agents, sto
     how = {"strategy.budget": "2", "strategy.soak_s": "0"}
     await act(page, "Start a rollout", version="2.0", **how)
     await page.click("nav >> text=Rollout")
-    await page.wait_for_selector("li:has-text('step failed: n2') >> text=no space left")
+    await page.wait_for_selector("#banner.urgent:has-text('n2') >> text=no space left")
 
     # Meanwhile the master dies, and the store does not answer for a while.
     _, status, _ = await agents.ask("n1", "status")

@@ -259,7 +259,7 @@ def test_it_says_first_that_somebody_is_needed(open_page, node, url):
     assert page.title() == "! web - peerupgrade"
     assert text(page).count("no room") == 1  # equal errors are told once
     assert page.locator(".cells .urgent").count() == 40
-    assert page.locator(".concerns button").all_inner_texts() == [
+    assert page.locator("#banner button").all_inner_texts() == [
         "Retry the failed step: 40 nodes",
         "Skip the node: 40 nodes",
         "Roll back all nodes",
