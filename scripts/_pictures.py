@@ -9,7 +9,7 @@ from peerupgrade.core.messages.broadcasts import RecordChanged
 from peerupgrade.core.model.schemes import parse_version
 
 OLD, NEW, TEXT = parse_version("1.0"), parse_version("2.0"), "#222"
-COLOURS = {OLD: "#7a8ca3", NEW: "#d9730d"}
+COLOURS = {OLD: "#e0a63c", NEW: "#1a5fd0"}
 WIDTH, LEFT, RIGHT = 800, 100, 20
 
 
@@ -86,7 +86,7 @@ def upgrade():
         picture.versions(operated_s[name], y + 8, 14)
     switched_s = max(operated_s.values())
     picture.line(switched_s, top - 8, bottom + 4)
-    words = "the last node has 2.0: all switch together"
+    words = "the last node has 2.0: all switch within milliseconds"
     picture.text(picture.x(switched_s), bottom + 24, words, 'text-anchor="middle"')
     return picture
 

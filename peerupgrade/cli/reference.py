@@ -19,6 +19,7 @@ from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.openapi import document
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
+from peerupgrade.cli.library_reference import library
 from peerupgrade.cli.options.strategy import option_name
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.history import HistoryKind
@@ -238,6 +239,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "strategy": _strategy,
     "exit-codes": _exit_codes,
     "http": _http,
+    "library": library,
     "metrics": _metrics,
     "blockers": _blockers,
     "errors": _errors,

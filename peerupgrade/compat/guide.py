@@ -8,12 +8,10 @@ from collections.abc import Mapping
 SECTIONS: Mapping[str, str] = {
     "blockers": "errors#why-an-upgrade-waits",
     "checks": "rollouts#judge-the-release-by-numbers",
-    "comparison": "index#peerupgrade-and-others",
     "downgrade": "rollouts#return-to-an-older-version",
     "events": "errors#events",
     "failures": "troubleshooting#what-happens-when-something-fails",
     "fleet": "rollouts#several-clusters",
-    "frameworks": "embedding#frameworks",
     "gossip": "store#gossip",
     "maintenance": "troubleshooting#replace-a-node",
     "metrics": "errors#metrics",
@@ -25,22 +23,42 @@ SECTIONS: Mapping[str, str] = {
     "raise": "guarantees#how-the-acting-version-rises",
     "self-upgrade": "deploy#upgrade-peerupgrade-itself",
     "sizing": "store#size-and-cost",
-    "sql": "shared-data#in-an-sql-database",
     "versions": "guarantees#how-versions-are-compared",
-    "words": "guarantees#words",
+    "words": "concepts#glossary",
 }
 
 # Page -> heading that has the text today -> old headings. "" is the beginning of the page.
 HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "architecture": {"": ("the-way-of-one-input",), "tests-and-benchmarks": ("work-on-it",)},
-    "deploy": {"": ("many-machines-over-ssh", "containers-on-one-machine", "checklist")},
-    "embedding": {"": ("steps-of-your-own",), "frameworks": ("in-a-web-service",)},
-    "first-cluster": {
-        "": ("start-two-nodes", "what-the-options-mean"),
-        "upgrade-the-nodes": ("upgrade-them",),
-        "begin-again": ("next",),
+    "comparison": {"": ("which-one-do-i-need", "what-you-give-up")},
+    "containers": {"what-staying-available-costs": ("what-is-traded",)},
+    "deploy": {
+        "": ("many-machines-over-ssh", "containers-on-one-machine", "checklist"),
+        "change-settings-without-a-restart": ("change-settings-without-a-stop",),
+        "upgrade-peerupgrade-itself": ("agents-of-010",),
     },
-    "index": {"": ("learn-it", "do-it", "understand-it", "look-it-up")},
+    "embedding": {
+        "": ("steps-of-your-own",),
+        "next-steps": ("in-a-web-service", "frameworks", "programs-without-asyncio", "job-queues"),
+    },
+    "first-cluster": {
+        "": ("what-the-options-mean",),
+        "upgrade-the-nodes": ("upgrade-them",),
+        "start-over": ("next", "begin-again"),
+    },
+    "frameworks": {
+        "": (
+            *("fastapi-and-starlette", "litestar-django-and-other-asgi-applications"),
+            *("aiohttp", "job-queues", "messages"),
+        ),
+    },
+    "guarantees": {"": ("words",)},
+    "index": {
+        "tutorials": ("learn-it",),
+        "how-to-guides": ("do-it",),
+        "explanation": ("understand-it", "peerupgrade-and-others"),
+        "reference": ("look-it-up",),
+    },
     "kubernetes": {
         "": ("how-the-program-learns-the-acting-version",),
         "upgrade": ("what-happens-to-a-pod",),
@@ -62,9 +80,19 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
             *("upgrade", "a-broken-release", "on-real-machines"),
         ),
     },
-    "shared-data": {"": ("rehearse-it",)},
+    "shared-data": {
+        "new-fields": ("rehearse-it",),
+        "data-in-other-places": ("in-an-sql-database", "when-containers-start"),
+    },
+    "sql": {
+        "write-the-revisions": ("the-revisions",),
+        "use-them-in-the-program": ("the-program",),
+        "how-the-database-is-protected": ("what-protects-the-database",),
+    },
     "store": {
         "": ("one-server", "sentinel", "redis-cluster", "tls", "lock-servers", "several-clusters"),
+        "a-user-with-least-privilege": ("a-user-with-few-rights",),
+        "change-the-number-of-partitions": ("choose-another-number-later",),
     },
     "testing": {
         "random-orders-of-events": ("let-a-seed-draw-the-orders", "what-it-finds"),

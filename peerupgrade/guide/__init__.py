@@ -15,6 +15,19 @@ _PAGES = files("peerupgrade") / "guide"
 _MARKS = re.compile(r"^<!--.*-->\n\n?", re.MULTILINE)
 # Comments in code blocks have one `#`, too.
 _HEADING = re.compile(r"^(?P<level>##+) (?P<text>.*)", re.MULTILINE)
+# A group of the contents, or one of its pages.
+_LISTED = re.compile(r"^## (?P<group>.*)|^- \[[^]]+\]\((?P<topic>[\w-]+)\.md\)", re.MULTILINE)
+
+
+def contents() -> dict[str, list[str]]:
+    """Return the names of the pages by group. The page `index` is the only list of them."""
+    groups: dict[str, list[str]] = {}
+    for found in _LISTED.finditer(page("index")):
+        if found["group"]:
+            pages = groups[found["group"]] = []
+        else:
+            pages.append(found["topic"])
+    return groups
 
 
 def topics() -> tuple[str, ...]:

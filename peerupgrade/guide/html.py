@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from functools import cache
 from hashlib import sha256
 from html import escape
-from itertools import pairwise
+from itertools import cycle, pairwise
 from typing import TYPE_CHECKING
 
-from peerupgrade.guide import heading_id, page, resource
+from peerupgrade.guide import contents, heading_id, page, resource
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -27,9 +27,14 @@ _DOCUMENT = """<!DOCTYPE html>
 <meta name="viewport" content="width=device-width">
 <title>{title} - peerupgrade</title>
 <style>{style}</style>
-<nav><a href="{directory}index">peerupgrade</a></nav>
+<header>
+<a href="{directory}index">peerupgrade guide</a>
+{menu_link}<a href="{directory}../ui">Live page</a>
+</header>
+<div class="columns">
 <main>
 {body}</main>
+{menu}</div>
 </html>
 """
 
@@ -48,21 +53,73 @@ def html_page(topic: str, directory: str = "") -> str:
     from markdown_it import MarkdownIt
 
     text = page(topic)
-    markdown = MarkdownIt("commonmark", {"html": False}).enable("table")
+    markdown = MarkdownIt("commonmark", {"html": False, "highlight": _highlighted}).enable("table")
     tokens = markdown.parse(text)
     _name_headings(tokens)
+    _label_cells(tokens)
     for token in _inline(tokens):
         if token.type == "link_open":
             token.attrs["href"] = _address(str(token.attrs["href"]), directory)
         elif token.type == "image":
             token.attrs["src"] = _embedded(str(token.attrs["src"]))
     body = markdown.renderer.render(tokens, markdown.options, {})
-    return make_document(text.partition("\n")[0].lstrip("# "), body, directory)
+    title = text.partition("\n")[0].lstrip("# ")
+    return make_document(title, body, directory, menu=_menu(topic, tokens, directory))
 
 
-def make_document(title: str, body: str, directory: str) -> str:
-    """Make a page of HTML; `directory`: where the browser finds the guide."""
-    return _DOCUMENT.format(title=escape(title), style=_STYLE, directory=directory, body=body)
+def make_document(title: str, body: str, directory: str, *, menu: str = "") -> str:
+    """Wrap HTML in a page with the guide's style. `directory` is the guide's relative address."""
+    return _DOCUMENT.format(
+        title=escape(title),
+        style=_STYLE,
+        directory=directory,
+        body=body,
+        menu=menu,
+        menu_link='<a class="to-menu" href="#menu">Menu</a>\n' if menu else "",
+    )
+
+
+def _menu(topic: str, tokens: list[Token], directory: str) -> str:
+    """List all pages by group, and the sections of the page `topic` below its name."""
+    sections = "".join(
+        f'<li><a href="#{opening.attrs["id"]}">{escape(content.content.replace("`", ""))}</a></li>'
+        for opening, content in pairwise(tokens)
+        if opening.type == "heading_open" and opening.tag == "h2"
+    )
+
+    def item(name: str) -> str:
+        if name != topic:
+            return f'<li><a href="{directory}{name}">{name}</a></li>'
+        return f'<li><a href="#" aria-current="page">{name}</a><ul>{sections}</ul></li>'
+
+    groups = "".join(
+        f"<p>{escape(group)}</p>\n<ul>{''.join(map(item, names))}</ul>\n"
+        for group, names in contents().items()
+    )
+    return f'<nav id="menu" aria-label="Pages">\n{groups}</nav>\n'
+
+
+def _highlighted(code: str, language: str, _options: str) -> str:
+    """Return a code block as HTML, with the classes that the style sheet colours."""
+    from pygments import highlight  # type: ignore[import-untyped]
+    from pygments.formatters import HtmlFormatter  # type: ignore[import-untyped]
+    from pygments.lexers import get_lexer_by_name  # type: ignore[import-untyped]
+
+    return str(highlight(code, get_lexer_by_name(language or "text"), HtmlFormatter(nowrap=True)))
+
+
+def _label_cells(tokens: list[Token]) -> None:
+    """Give each cell the heading of its column, which narrow screens show beside it."""
+    heads: list[str] = []
+    for token, content in pairwise(tokens):
+        if token.type == "thead_open":
+            heads = []
+        elif token.type == "th_open":
+            heads.append(content.content.replace("`", ""))
+        elif token.type == "tbody_open":
+            columns = cycle(heads)
+        elif token.type == "td_open" and (head := next(columns)):
+            token.attrs["data-head"] = head
 
 
 def _name_headings(tokens: list[Token]) -> None:
@@ -85,4 +142,5 @@ def _address(link: str, directory: str) -> str:
 
 
 def _embedded(picture: str) -> str:
-    return f"data:image/svg+xml;base64,{b64encode(resource(picture)).decode()}"
+    kind = "png" if picture.endswith(".png") else "svg+xml"
+    return f"data:image/{kind};base64,{b64encode(resource(picture)).decode()}"

@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "peerupgrade" / "guide"
 PAGES = {"README": ROOT / "README.md"} | {path.stem: path for path in sorted(GUIDE.glob("*.md"))}
 # Page -> directory with the programs that it refers to, instead of showing them.
-_EXAMPLES = {"embedding": ROOT / "tests" / "examples" / "frameworks"}
+_EXAMPLES = {"frameworks": ROOT / "tests" / "examples" / "frameworks"}
 _FILE = re.compile(r"# ([\w.-]+\.\w+)\n")
 
 

@@ -16,13 +16,14 @@ import psutil
 from peerupgrade.adapters.embedded.address import free_port
 
 # These run until they are stopped, so each gets a terminal of its own.
-_FOREGROUND = re.compile(r"peerupgrade node (?!.*(&|--check)$)|python3 client\.py")
+_FOREGROUND = re.compile(r"(python -m )?peerupgrade node (?!.*(&|--check)$)|python3 client\.py")
 # These only show something, so a reader repeats them until the cluster is ready.
 _QUESTIONS = re.compile(r"peerupgrade (status|why|members|upgrade status|downgrade plan)|curl")
 _SESSION = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)  # commands and their output
 # A reader has more time than a test.
 _SHORTER = {
     r"--seeds \d+": "--seed 7",
+    "load-test --nodes 100": "load-test --nodes 3 --versions 1 --processes 1",
     "--soak 1s": "--soak 0.1s",
     "sleep 1\\b": "sleep 0.2",
 }

@@ -5,16 +5,21 @@ import os
 import re
 from functools import cache
 from html.parser import HTMLParser
+from itertools import pairwise
 
 import pytest
+from markdown_it import MarkdownIt
 
 import peerupgrade
+import peerupgrade.testing
 from peerupgrade.cli.index import index
+from peerupgrade.cli.library_reference import IMPORTED
 from peerupgrade.cli.reference import TABLES, with_tables
-from peerupgrade.guide import heading_id, page, topics
+from peerupgrade.compat.names import EXPORTS
+from peerupgrade.guide import contents, heading_id, page, topics
 from peerupgrade.guide.html import html_page
 from peerupgrade.sim.checks.coverage import INVARIANTS
-from tests.guide.blocks import PAGES, ROOT
+from tests.guide.blocks import PAGES, ROOT, blocks
 
 
 def prose(name):
@@ -22,10 +27,61 @@ def prose(name):
     return re.sub(r"^```.*?^```", "", PAGES[name].read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
-def test_the_contents_name_every_page():
-    contents = page("index")
-    assert [one for one in topics() if f"({one}.md)" not in contents] == ["index"]
-    assert [one for one in topics() if f"/{one}.md)" not in prose("README")] == []
+# Terms that a newcomer cannot guess. An article tells the noun "raise" from the verb.
+TERMS = {
+    "lease": r"\bleases?\b",
+    "raise": r"\b(a|the|each|every|next|no|same|one|stops) raises?\b(?! `)",
+    "gate": r"\bgates?\b",
+    "data version": r"\bdata version\b",
+}
+
+
+def test_the_contents_name_every_page_once_in_four_groups():
+    assert list(contents()) == ["Tutorials", "How-to guides", "Explanation", "Reference"]
+    listed = [name for names in contents().values() for name in names]
+    assert sorted([*listed, "index"]) == list(topics())
+
+
+def unexplained_terms(text):
+    """Yield the terms that a page uses before it defines them in bold or links to the concepts."""
+    explained = set()
+    tokens = MarkdownIt("commonmark").enable("table").parse(text)
+    for before, token in pairwise(tokens):
+        if token.type != "inline" or before.type == "heading_open":
+            continue
+        text = ""
+        for part in token.children:
+            if part.type == "strong_open" or "concepts.md" in part.attrs.get("href", ""):
+                text += "<"
+            elif part.type in ("strong_close", "link_close"):
+                text += ">"
+            else:
+                text += {"text": part.content.lower(), "code_inline": "`"}.get(part.type, " ")
+        for term in TERMS.keys() - explained:
+            first = re.search(rf"(?P<explains><[^>]*\b{term})|{TERMS[term]}", text)
+            if first:
+                explained.add(term)
+                if not first["explains"]:
+                    yield term
+
+
+@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"concepts", "testing"}))
+def test_terms_are_explained_or_linked_before_they_are_used(name):
+    assert list(unexplained_terms(PAGES[name].read_text())) == []
+
+
+def test_an_unexplained_term_is_noticed():
+    text = "A **gate** is a gate. Its lease ends. See [leases](concepts.md). It raises `Error`."
+    assert list(unexplained_terms(text)) == ["lease"]
+
+
+def test_the_reference_has_the_whole_public_library():
+    exported = {*peerupgrade.__all__} - {*EXPORTS, "__version__"}
+    errors = {name for name in exported if name.endswith("Error")}
+    assert set(IMPORTED["peerupgrade"]) == exported - errors
+    assert set(IMPORTED["peerupgrade.testing"]) == {*peerupgrade.testing.__all__} - {"Release"}
+    methods = [name for name in vars(peerupgrade.Node) if not name.startswith("_")]
+    assert [name for name in methods if f"### `Node.{name}`" not in page("library")] == []
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -55,12 +111,14 @@ def test_every_table_is_in_the_guide():
     assert [name for name in TABLES if f"<!-- table: {name} -->" not in text] == []
 
 
-def test_the_readme_is_short_and_begins_with_a_command_that_runs():
+def test_the_first_screen_of_the_readme_has_a_gate_and_then_commands_that_run():
     lines = PAGES["README"].read_text().splitlines()
     assert len(lines) <= 200
-    first = lines[lines.index("```sh") + 1]
-    assert lines.index(first) < 20
-    assert os.access(ROOT / first, os.X_OK)
+    example, commands, *_ = blocks("README")
+    assert "is_active" in example.text
+    for command in commands.text.splitlines():
+        assert lines.index(command) < 32
+        assert os.access(ROOT / command.split()[0], os.X_OK)
 
 
 def test_the_architecture_names_files_that_exist():
@@ -118,11 +176,11 @@ def document(topic):
 @pytest.mark.parametrize("topic", topics())
 def test_a_page_for_browsers_loads_nothing_and_links_to_pages(topic):
     shown = document(topic)
-    assert all(address.startswith("data:image/svg+xml;") for address in shown.loaded)
+    assert all(address.startswith("data:image/") for address in shown.loaded)
     for link in shown.links:
         if "://" not in link:
             target, _, heading = link.partition("#")
-            assert target in ("", *topics())
+            assert target in ("", "../ui", *topics())
             assert not heading or heading in document(target or topic).ids
 
 

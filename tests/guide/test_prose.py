@@ -13,7 +13,7 @@ from tests.guide.blocks import PAGES, ROOT
 from tests.guide.prose import help_texts, readability, sentences
 
 HERE = Path(__file__).parent
-TUTORIALS = ("README", "first-cluster", "services", "embedding", "shared-data")
+TUTORIALS = ("README", "concepts", "first-cluster", "services", "embedding", "shared-data")
 # Words that sound odd in English where this project is tempted to use them.
 ODD = re.compile(r"\b(somebody|whoever|anew|any more|so long as it|tells? that)\b", re.IGNORECASE)
 

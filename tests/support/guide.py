@@ -8,7 +8,10 @@ from tests.guide.blocks import blocks
 _PAGES = (
     "containers",
     "embedding",
+    "frameworks",
+    "job-queues",
     "shared-data",
+    "sql",
     "testing",
 )  # those of other pages are run as their readers do
 

@@ -1,0 +1,217 @@
+"""Writes the guide's reference of the Python library from its signatures and docstrings.
+
+It imports every integration, so it needs the development dependencies.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import re
+import sys
+import textwrap
+from collections.abc import Iterator
+from importlib import import_module
+from typing import Any
+
+from docstring_parser import Docstring, DocstringMeta, DocstringStyle, parse
+
+from peerupgrade.api.declare import Endpoint, Scope, Stream
+from peerupgrade.guide import heading_id
+
+# Module -> the names that its users import, in the order of the page.
+IMPORTED = {
+    "peerupgrade": (
+        *("Node", "Settings", "Collection", "Record", "StepContext", "TurnContext"),
+        *("Check", "Probing", "Notification", "BuiltInSteps", "Client"),
+    ),
+    "peerupgrade.integrations.aiohttp": ("add_node",),
+    "peerupgrade.integrations.asgi": ("NodeMiddleware",),
+    "peerupgrade.integrations.prefork": ("worker_settings",),
+    "peerupgrade.integrations.backlog": ("Backlog",),
+    "peerupgrade.integrations.taskiq": ("NodeMiddleware",),
+    "peerupgrade.integrations.arq": ("NodeJobs",),
+    "peerupgrade.integrations.faststream": ("node_middleware", "watch_queues"),
+    "peerupgrade.integrations.alembic": ("Schema",),
+    "peerupgrade.testing": ("Cluster", "rolling", "Installed", "VirtualTimeLoop"),
+}
+# Class -> classes that users only get from its methods, as "module:name".
+_RETURNED = {
+    "Node": ("peerupgrade.core.explain.node_status:NodeStatus",),
+    "Collection": ("peerupgrade.data.collection:WriteBatch",),
+}
+_NOT_CREATED_BY_USERS = {
+    *("Collection", "Record", "StepContext", "TurnContext", "Notification", "BuiltInSteps"),
+    *("NodeStatus", "WriteBatch"),
+}
+_CALLED_BY_FRAMEWORKS = {"NodeMiddleware", "VirtualTimeLoop"}  # their methods are left out
+# Other modules of the package call these; programs do not.
+_INTERNAL = {
+    *("Collection.write", "Collection.announce_types", "Probing.failures_tolerated"),
+    *("Backlog.add_schedule", "Backlog.forget", "Backlog.forget_schedules"),
+}
+_SECTION = re.compile(r"^(?:Args|Attributes|Returns|Yields|Raises):$", re.MULTILINE)
+_COLUMNS = 88
+
+
+def library() -> str:
+    """Return the reference as Markdown."""
+    return "\n\n".join(paragraph for paragraph in _paragraphs() if paragraph)
+
+
+def _paragraphs() -> Iterator[str]:
+    for module, names in IMPORTED.items():
+        prefix = "" if module == "peerupgrade" else f"{module.rpartition('.')[2]}."
+        for name in names:
+            yield f"## `{prefix}{name}`"
+            yield from _public(
+                getattr(import_module(module), name), f"from {module} import {name}\n\n"
+            )
+            for place in _RETURNED.get(name, ()):
+                home, _, returned = place.partition(":")
+                yield f"## `{returned}`"
+                yield from _public(getattr(import_module(home), returned), "")
+
+
+def _public(thing: Any, import_line: str) -> Iterator[str]:
+    """Describe a function, or a class with its methods."""
+    name = thing.__name__
+    if name == "Settings":
+        yield from _settings(thing, import_line)
+        return
+    signature = "" if name in _NOT_CREATED_BY_USERS else _signature(name, thing)
+    yield _code(import_line + signature)
+    yield from _described(thing)
+    if name == "Client":
+        yield _endpoints(thing)
+    elif inspect.isclass(thing) and name not in _CALLED_BY_FRAMEWORKS:
+        for member_name, member in _members(thing):
+            yield f"### `{name}.{member_name}`"
+            yield _code(_signature(member_name, member))
+            yield from _described(member)
+
+
+def _members(kind: type) -> Iterator[tuple[str, Any]]:
+    """Yield the public methods and properties, without old names and those of other libraries."""
+    members = {name: one for base in reversed(kind.__mro__) for name, one in vars(base).items()}
+    for name, member in members.items():
+        function = member.fget if isinstance(member, property) else member
+        is_public = not name.startswith("_") and f"{kind.__name__}.{name}" not in _INTERNAL
+        if is_public and inspect.isfunction(function):
+            module = function.__module__
+            if module.startswith("peerupgrade.") and not module.startswith("peerupgrade.compat"):
+                yield name, member
+
+
+def _settings(kind: Any, import_line: str) -> Iterator[str]:
+    yield _code(f'{import_line}Settings(name="web-1", installed="2.0", ...)')
+    links = (f"[`{one.name}`](settings.md#{one.name})" for one in dataclasses.fields(kind))
+    yield "The settings of a node, which cannot be changed later. All are keyword arguments:"
+    yield f"{', '.join(links)}."
+
+
+def _endpoints(client: type) -> str:
+    rows = ["| method | endpoint | purpose |", "| --- | --- | --- |"]
+    for name, one in inspect.getmembers(client, lambda one: isinstance(one, Endpoint)):
+        if one.scope is not Scope.PAGE:
+            use = "async for ... in" if isinstance(one, Stream) else "await"
+            route = f"{one.method} {one.path}"
+            link = f"[`{route}`](http.md#{heading_id(route)})"
+            rows.append(f"| `{use} {name}()` | {link} | {one.text} |")
+    return "\n".join(rows)
+
+
+# --- signatures -----------------------------------------------------------------------------------
+
+
+def _code(text: str) -> str:
+    # Not `python`, because the tests of the guide run such blocks.
+    return f"```py\n{text.strip()}\n```" if text else ""
+
+
+def _signature(name: str, thing: Any) -> str:
+    if isinstance(thing, property):
+        assert thing.fget is not None
+        return f"{name}{_annotation(': ', inspect.signature(thing.fget).return_annotation)}"
+    function = inspect.unwrap(thing)  # a wrapper may add the old names of arguments
+    signature = inspect.signature(function)
+    if inspect.isclass(thing):
+        start, end = "class", ""
+    elif function is not thing and inspect.isasyncgenfunction(function):
+        start, end = "async with", ""
+    elif function is not thing and inspect.isgeneratorfunction(function):
+        start, end = "with", ""
+    else:
+        is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+        start = "async def" if is_async else "def"
+        end = _annotation(" -> ", signature.return_annotation)
+    parameters = list(_parameters(signature))
+    line = f"{start} {name}({', '.join(parameters)}){end}"
+    if len(line) <= _COLUMNS:
+        return line
+    return "\n".join([f"{start} {name}(", *(f"    {one}," for one in parameters), f"){end}"])
+
+
+def _parameters(signature: inspect.Signature) -> Iterator[str]:
+    has_star = False
+    for one in signature.parameters.values():
+        if one.kind is one.KEYWORD_ONLY and not has_star:
+            yield "*"
+        has_star |= one.kind in (one.KEYWORD_ONLY, one.VAR_POSITIONAL)
+        stars = "*" if one.kind is one.VAR_POSITIONAL else "**" * (one.kind is one.VAR_KEYWORD)
+        if one.name != "self" and not one.name.startswith("_"):
+            yield f"{stars}{one.name}{_annotation(': ', one.annotation)}{_default(one.default)}"
+
+
+def _annotation(separator: str, annotation: object) -> str:
+    """Return a type as the source has it, unless it has a private name that nobody can look up."""
+    if annotation is inspect.Signature.empty:
+        return ""
+    text = annotation if isinstance(annotation, str) else inspect.formatannotation(annotation)
+    return "" if re.search(r"\b_|Annotated", text) else f"{separator}{text}"
+
+
+def _default(value: object) -> str:
+    if value is inspect.Signature.empty:
+        return ""
+    if value == sys.executable:  # the page must be the same on every machine
+        return " = sys.executable"
+    if isinstance(value, str):
+        return f' = "{value}"'
+    is_simple = value is None or value == () or isinstance(value, int | float)
+    return f" = {value!r}" if is_simple else " = ..."
+
+
+# --- docstrings -----------------------------------------------------------------------------------
+
+
+def _described(thing: Any) -> Iterator[str]:
+    text = inspect.getdoc(thing) or ""
+    # The parser's own description has lost the indentation of an example.
+    for paragraph in _SECTION.split(text)[0].strip().split("\n\n"):
+        is_example = paragraph.startswith("    ")
+        yield _code(textwrap.dedent(paragraph)) if is_example else paragraph
+    yield from _sections(parse(text, DocstringStyle.GOOGLE))
+
+
+def _sections(parsed: Docstring) -> Iterator[str]:
+    named: dict[str, list[tuple[str, DocstringMeta]]] = {
+        "Arguments": [(one.arg_name, one) for one in parsed.params if one.args[0] == "param"],
+        "Attributes": [(one.arg_name, one) for one in parsed.params if one.args[0] != "param"],
+        "Raises": [(one.type_name or "", one) for one in parsed.raises],
+    }
+    for title, items in named.items():
+        if title == "Raises":
+            for result in parsed.many_returns:
+                verb = "Yields" if result.is_generator else "Returns"
+                yield f"**{verb}:** {_one_line(result.description)}"
+        if items:
+            yield f"**{title}:**"
+            yield "\n".join(
+                f"- `{name.replace(', ', '`, `')}`: {_one_line(one.description)}"
+                for name, one in items
+            )
+
+
+def _one_line(text: str | None) -> str:
+    return " ".join((text or "").split())

@@ -1,0 +1,43 @@
+"""The guide in a browser: it has a menu and highlighted code, and cuts no line."""
+
+import pytest
+
+from peerupgrade.guide import contents, topics
+from tests.api.fake_node import FakeNode, serving
+
+# The beginnings of the texts that reach beyond their box, or beyond the window.
+CUT = """() => [...document.querySelectorAll("main, main *")]
+  .filter((one) => one.getBoundingClientRect().right > innerWidth
+    || (one.clientWidth && one.scrollWidth > one.clientWidth + 1))
+  .map((one) => one.textContent.slice(0, 60)).slice(0, 3)"""
+
+
+@pytest.fixture(scope="module")
+def url():
+    with serving(FakeNode()) as (address, _):
+        yield address
+
+
+def test_no_page_cuts_a_line(open_page, url):
+    page, cut = open_page(f"{url}/guide"), {}
+    for topic in topics():
+        page.goto(f"{url}/guide/{topic}")
+        for width in (360, 1024):
+            page.set_viewport_size({"width": width, "height": 800})
+            cut[topic, width] = page.evaluate(CUT)
+    assert {place: texts for place, texts in cut.items() if texts} == {}
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_the_menu_leads_to_a_legible_page_with_coloured_code(open_page, url, scheme):
+    from axe_playwright_python.sync_playwright import Axe
+
+    page = open_page(f"{url}/guide", color_scheme=scheme)
+    listed = [name for names in contents().values() for name in names]
+    assert page.locator("nav a").all_inner_texts() == listed
+    page.click("nav >> text=embedding")
+    page.click("nav >> text=The one rule")
+    assert page.url.endswith("/guide/embedding#the-one-rule")
+    colours = page.eval_on_selector_all("pre *", "all => all.map(e => getComputedStyle(e).color)")
+    assert len(set(colours)) >= 4
+    assert [one["id"] for one in Axe().run(page).response["violations"]] == []
