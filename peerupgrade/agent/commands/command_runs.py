@@ -32,7 +32,7 @@ from peerupgrade.agent.config.command_line import command_label, exit_words, spl
 from peerupgrade.agent.config.working_directory import lost_directory
 from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.output.program_output import Lines
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, DiskError, ProgramError, TimeLimitError
 from peerupgrade.reading import bounded
 from peerupgrade.wording.secrecy import masked
 
@@ -72,7 +72,7 @@ class Ran:
         if self.status != 0:
             printed = and_printed(self.output) or " and printed nothing"
             message = f"{where} {exit_words(self.status, 'failed')}{printed}"
-            raise ConfigError(message, hint=lost_directory())
+            raise ProgramError(message, hint=lost_directory())
 
 
 async def ask_program(
@@ -117,7 +117,7 @@ async def ask_program(
             if complaint:
                 with_errors = masked(shlex.quote(f"{command} 2>&1"))
                 hint += f" on stdout, not stderr; for both, use sh -c {with_errors}"
-            raise ConfigError(f"{where} printed {complaint[:60]!r}", hint=hint)
+            raise ProgramError(f"{where} printed {complaint[:60]!r}", hint=hint)
         return text
 
 
@@ -137,7 +137,7 @@ class StepPrograms:
         try:
             directory.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240 - takes no time
         except OSError as error:
-            raise ConfigError(f"{directory} cannot be created ({error.strerror})") from error
+            raise DiskError(f"{directory} cannot be created ({error.strerror})") from error
         self._directory = directory
         await self._end_earlier()
 
@@ -209,7 +209,7 @@ class StepPrograms:
             try:
                 record.write_text(session)
             except OSError as error:
-                raise ConfigError(
+                raise DiskError(
                     f"{where} cannot run, because {record.parent} cannot be written"
                     f" ({error.strerror})",
                     hint=WRITABLE_HINT,
@@ -285,7 +285,7 @@ async def _exit_status(where: str, process: Process, answer: CommandOutput | Non
             async with asyncio.timeout(_TRIM_S):
                 await process.wait()
         if answer.size_bytes > OUTPUT_BYTES_MAX:
-            raise ConfigError(
+            raise ProgramError(
                 f"{where} printed more than {OUTPUT_BYTES_MAX:,} bytes",
                 hint="let it print only its answer",
             )
@@ -315,7 +315,7 @@ async def _until_end(
         await descendants.end()
         if not isinstance(error, TimeoutError) or not limit.expired():
             raise
-        raise ConfigError(
+        raise TimeLimitError(
             f"{where} did not finish within {timeout_s:g} s",
             hint="it was killed, together with all processes that it had started",
         ) from None

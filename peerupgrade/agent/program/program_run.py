@@ -28,14 +28,14 @@ from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.output.program_output import ProgramOutput
 from peerupgrade.agent.probes.takeover_probes import TakeoverProbes, warn_of_late_probes
 from peerupgrade.agent.program.handover import AdoptedProcess, RunningProgram
-from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.errors import ProgramError, UnavailableError
 
 log = logging.getLogger("peerupgrade")
 
 _VERSION = "{version}"
 
 
-class UnstoppableError(ConfigError):
+class UnstoppableError(ProgramError):
     """When: a program belongs to another user. State after: it runs. What to do: end it as root."""
 
 
@@ -149,7 +149,7 @@ class ProgramRun:
         finally:
             healthy.cancel()
         printed = and_printed(await self.output.tail())
-        raise ConfigError(f"{self.where} {how}{printed}, so {earlier} goes on")
+        raise ProgramError(f"{self.where} {how}{printed}, so {earlier} goes on")
 
 
 class ProgramStarter:

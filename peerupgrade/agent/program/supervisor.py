@@ -48,7 +48,7 @@ from peerupgrade.core.membership.health import STEADY_S, Supervision
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
-from peerupgrade.errors import ConfigError, PeerUpgradeError
+from peerupgrade.errors import ConfigError, DiskError, PeerUpgradeError, ProgramError
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.turn_callbacks import (
     ReadInstalled,
@@ -202,7 +202,7 @@ class Supervisor:
             new.write_text(f"{version}\n", encoding="utf-8")
             new.replace(self._acting_file)
         except OSError as error:
-            raise ConfigError(
+            raise DiskError(
                 f"{self._acting_file} cannot be written ({error.strerror})", hint=WRITABLE_HINT
             ) from error
 
@@ -325,7 +325,7 @@ class Supervisor:
 
     def _check_crashes(self, before: int) -> None:
         if self._crashes > before:
-            raise ConfigError(f"{self._where} {self._last_crash}")
+            raise ProgramError(f"{self._where} {self._last_crash}")
 
     # --- the task ---------------------------------------------------------------------------------
 
