@@ -48,7 +48,8 @@ from peerupgrade.core.messages.requests import (
     Request,
 )
 from peerupgrade.core.model.events import EventName
-from peerupgrade.core.model.member import CONTRACTED, STILL_RUNNING, MembershipState
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.notes import SwitchFailure, SwitchObstacle
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.rules import Rule, rule_text
@@ -309,12 +310,13 @@ class Following(Knowledge):
         """Report the operation that keeps this node from confirming the new version."""
         if attempt != self.switch.attempt or not self.switch.draining:
             return []
-        self.switch.running = STILL_RUNNING + operation
+        self.switch.running = SwitchFailure(SwitchObstacle.RUNNING_OPERATION, operation).text
         return self.request_next(now)
 
     def contracted_early(self, now: float, revision: str) -> list[Effect]:
         """Report that a database lacks what the acting version needs."""
-        self.contracted = revision and CONTRACTED + revision
+        failure = SwitchFailure(SwitchObstacle.EARLY_CONTRACTION, revision)
+        self.contracted = failure.text if revision else ""
         return self.request_next(now)
 
     def _suspend(self, state: NodeState, reason: str, rule: str = "") -> list[Effect]:

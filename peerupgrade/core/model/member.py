@@ -120,10 +120,6 @@ class Member(Struct, frozen=True):
 _ROLLOUT = "rollout "
 
 
-STILL_RUNNING = SwitchObstacle.RUNNING_OPERATION.value
-CONTRACTED = SwitchObstacle.EARLY_CONTRACTION.value
-
-
 def slot_owner(rollout_id: str) -> str:
     """Return the owner's name under which a rollout takes slots."""
     return _ROLLOUT + rollout_id
