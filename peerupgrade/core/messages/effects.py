@@ -16,7 +16,7 @@ The input that reports the result of each effect:
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 from msgspec import Struct
 
@@ -24,6 +24,7 @@ from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import LockRequest
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.requests import Request, StoredRecord
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.record import ClusterRecord
@@ -41,10 +42,14 @@ class PersistedState(Struct, frozen=True):
     record: ClusterRecord | None = None  # the newest that it has applied
     epoch: int = 0  # the highest that it knows
     turn_progress: TurnProgress | None = None  # of its latest upgrade in a rollout
-    store: str = ""  # place of the store that admitted it; "": unknown, as in older releases
-    confirmed: Version | None = None  # installed when last confirmed as a member; None: it is none
+    store: Annotated[str, levels.ANY] = (
+        ""  # place of the store that admitted it; "": unknown, as in older releases
+    )
+    confirmed: Annotated[Version | None, levels.ANY] = (
+        None  # installed when last confirmed as a member; None: it is none
+    )
     # The acting version before that of `record`, until the switch from it has succeeded.
-    owed_from: Version | None = None
+    owed_from: Annotated[Version | None, levels.ANY] = None
 
 
 class Requester(StrEnum):
