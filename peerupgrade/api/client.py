@@ -40,7 +40,8 @@ class Client(Contract):
         async for event in client.events():
             print(event.event, event.detail)
 
-    Its methods are the endpoints in `peerupgrade.api.endpoints`. They raise:
+    It has a method for each endpoint of the HTTP interface, whose arguments are the fields of the
+    request. The methods raise:
 
     - `RefusedError`: a rule forbids it.
     - `UnavailableError`: the node, or the store behind it, does not answer.
@@ -56,7 +57,6 @@ class Client(Contract):
         client_certificate: path of a certificate with its key, if the node asks clients for one.
 
     Attributes:
-        url, token: as given.
         received: the latest response as the node sent it.
     """
 

@@ -64,13 +64,13 @@ _BYTES_MAX = 64 * _MIB
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record.
+    """One entry of a collection.
 
     Attributes:
-        key: its key.
-        value: its value, in the newest format that this program knows.
-        format: format in which it is stored, named after the version that introduced it.
-        stamp: number that changes with every write, for compare-and-set.
+        key: The key under which it is stored.
+        value: The value, in the newest format that this program knows.
+        format: The format in which it is stored, named after the version that introduced it.
+        stamp: A number that changes with every write. Pass it as `expect` to detect a conflict.
     """
 
     key: str
@@ -109,7 +109,7 @@ class Access:
 
 
 class Collection:
-    """Records by key.
+    """Shared records that are found by their key. `Node.collection` returns one.
 
     Writes use the format of the operating version; reads accept every registered format. Keys are
     text. All methods raise `UnavailableError` if the store does not answer; a write may have been
@@ -185,8 +185,8 @@ class Collection:
     async def scan(self, count: int = 100) -> AsyncIterator[Record]:
         """Iterate over all records, each once, in no particular order.
 
-        Records that are written or deleted during the scan may be missing. While the shared data
-        gets other partitions, a record may be returned twice.
+        Records that are written or deleted during the scan may be missing. While the number of
+        partitions changes, a record may be returned twice.
 
         Args:
             count: approximate number of records per request.
@@ -233,7 +233,7 @@ class Collection:
 
         Raises:
             StaleVersionError: the node does not operate, or has not followed a new acting version
-                within seconds; nothing was written. If it has, the write is repeated instead.
+                within seconds; nothing was written.
             ConflictError: the record has another stamp; nothing was written.
             DataError: the value cannot be converted to the format of the operating version.
         """
@@ -243,7 +243,7 @@ class Collection:
         return stamp
 
     async def delete(self, key: str, *, expect: int | None = None) -> None:
-        """Delete a record if it exists; `expect` and errors as for `put`."""
+        """Delete a record if it exists. `expect` and the errors are the same as in `put`."""
         batch = self.batch()
         batch.delete(key, expect=expect)
         await batch.commit()

@@ -84,14 +84,14 @@ class Schema:
 
     Args:
         node: a node that has not started.
-        url: of the database, for SQLAlchemy, with a driver that is not asynchronous.
+        url: The database's URL for SQLAlchemy, with a driver that is not asynchronous.
         directory: Alembic's directory, which contains `versions`. Its `env.py` is not used.
         configure: options for Alembic's `MigrationContext`, such as `version_table_schema`.
-        name: of the database, if the node has several. Revisions get it as `engine_name` if they
-            have that argument, as those of Alembic's template `multidb`.
+        name: The name of the database, if the node has several. Revisions get it as `engine_name`
+            if they take that argument, as those of Alembic's template `multidb` do.
 
     Attributes:
-        latency: of the application's own statements, which backfills adapt to; see `observe`.
+        latency: How long the application's own statements take; see `observe`.
 
     Raises:
         ConfigError: a revision has a wrong label, an expansion follows a contraction, or the driver
@@ -269,7 +269,7 @@ class Schema:
         """Measure the application's own statements, so that backfills do not slow them down.
 
         Args:
-            engine: of the application; for an `AsyncEngine`, its `sync_engine`.
+            engine: The application's engine. For an `AsyncEngine`, pass its `sync_engine`.
         """
         key = "peerupgrade_began_s"
 

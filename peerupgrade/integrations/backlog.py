@@ -37,13 +37,14 @@ QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # queue an
 
 
 class Backlog:
-    """The jobs of one queue.
+    """Keeps track of the open jobs of one queue, so that an upgrade can wait for the old ones.
 
     Args:
-        node: a node that has not started.
-        name: of the collection.
-        ttl_s: time after which a job counts as lost, from the moment when it is due or has failed,
-            unless a watched queue still has it. 0: no limit, so a lost job counts until `give_up`.
+        node: A node that has not started.
+        name: The name of the collection in which the jobs are recorded.
+        ttl_s: Seconds after which a job is taken for lost, counted from when it was due or has
+            failed. A job that is still in a watched queue is never lost. With 0 there is no limit,
+            and the upgrade waits for a lost job until `give_up` is called.
     """
 
     def __init__(self, node: Node, name: str = "jobs", *, ttl_s: float = _DAY_S) -> None:
@@ -62,7 +63,7 @@ class Backlog:
         self._node.migration(version, name=f"drain-{self._name}")(self._drain)
 
     def watch(self, read_queues: Callable[[], QueuedJobs]) -> None:
-        """Wait for the jobs that a function finds in their queues, too, however old they are."""
+        """Also wait for the jobs that `read_queues` finds in their queues, however old they are."""
         self._queues.append(read_queues)
 
     async def give_up(self, *, before: str) -> int:
@@ -79,9 +80,9 @@ class Backlog:
         """Record a job that is about to be sent, and return headers to send with it.
 
         Args:
-            version: of the guarded operation that makes the job.
-            due_in_s: time until the job may begin.
-            job: its name in the queue, for `forget`.
+            version: The version of the guarded operation that creates the job.
+            due_in_s: Seconds until the job may begin.
+            job: The name of the job in its queue, by which a dropped job can be recognised.
 
         Raises:
             StaleVersionError: the node was suspended.

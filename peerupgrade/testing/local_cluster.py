@@ -35,17 +35,17 @@ _EPOCH_MS = 1_700_000_000_000  # the store's clock when a cluster begins
 
 
 class Cluster:
-    """Nodes by name, and what happens to them.
+    """A cluster of real nodes in one process, for tests. The fixture `cluster` provides one.
 
     Args:
-        seed: of all random choices of the nodes.
-        store: a store elsewhere. Default: one in memory.
+        seed: The seed of all random choices that the nodes make.
+        store: The store to use. Default: a new one in memory.
 
     Attributes:
-        nodes: those that run.
-        programs: what their releases have returned.
-        disks: of all nodes that have run.
-        store: the store, which can be restarted, wiped and switched off.
+        nodes: The running nodes, by name.
+        programs: What the release of each running node has returned, by the node's name.
+        disks: The disk of each node that has ever run, by the node's name.
+        store: The store, which can be restarted, wiped and switched off.
     """
 
     def __init__(self, seed: int = 0, store: Server | None = None) -> None:
@@ -65,10 +65,11 @@ class Cluster:
         """Start a node and wait until it operates.
 
         Args:
-            name: of the node; one that has run before continues with its disk.
-            installed: installed version; with the setting `changes`, "" is the last one.
-            release: the program.
-            settings: further settings of the node.
+            name: The name of the node. A node that has run before continues with its disk.
+            installed: The installed version. With the setting `changes`, "" means the last change.
+            release: A function or class that gets the node before it starts, and returns your
+                program.
+            settings: Further settings of the node.
 
         Raises:
             ConfigError: a node of this name runs already.
@@ -96,21 +97,21 @@ class Cluster:
         """Replace the software of a node: stop it, and start it with another version.
 
         Args:
-            name: of the node.
-            version: to install.
-            release: the program of that version; None: the same as before.
+            name: The name of a running node.
+            version: The version to install.
+            release: The program of that version. Default: the same program as before.
         """
         await self.stop(name)
         before, settings = self._started[name]
         return await self.start(name, version, release or before, **settings)
 
     async def stop(self, name: str, *, leave: bool = False) -> None:
-        """Stop a node properly; it stays a member unless it shall leave."""
+        """Stop a node properly; it stays a member unless `leave` is true."""
         self.programs.pop(name)
         await self.nodes.pop(name).stop(leave=leave)
 
     async def crash(self, name: str) -> None:
-        """Kill a node: it tells nobody. Its disk remains."""
+        """Kill a node, so that it cannot tell the cluster. Its disk remains."""
         self.programs.pop(name)
         await self.nodes.pop(name).kill()
 

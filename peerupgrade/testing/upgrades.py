@@ -86,9 +86,9 @@ def rolling(  # noqa: PLR0913 - all are keywords
             an environment of its own, see `Installed`.
         new: the release after it.
         nodes: size of the cluster.
-        seeds: number of upgrades.
-        first_seed: of the first one.
-        moves: events of each upgrade.
+        seeds: number of upgrades to run, each with another order of events.
+        first_seed: seed of the first upgrade. Use it to repeat a failure.
+        moves: number of events in each upgrade.
         downgrades: halfway, the upgrade is completed, and an operator tries to lower the acting
             version again and to put the old release back.
         changes: The setting of the new release. The old one lacks the last change. Without it, the

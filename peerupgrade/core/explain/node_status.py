@@ -29,26 +29,28 @@ _HEARTBEAT_MISSING_S = 10.0
 
 
 class NodeStatus(OldNodeStatus, frozen=True):
-    """State of a node at one moment.
+    """The state of a node at one moment.
 
     Attributes:
-        acting: of the newest record that this node knows; None before the cluster has formed.
-        operating: the version that it operates at; None while it does not, and `reason` says why.
-        rule: by which the store does not let it operate; "" if that is not the reason.
-        provisional: the version whose provisional behaviour is on as well, during a probation.
-        epoch: of this node's mastership; 0 unless it is master.
-        store_failure: why the last request to the store failed; "" if it succeeded.
-        since_heartbeat_s: seconds since the last heartbeat of a master; None: there was none.
-        failure: why its callbacks failed; "" if they succeeded.
-        switching: the version whose callbacks are running.
-        suspended_s, store_unreachable_s, quorum_lost_s: duration of these states.
-        quorum_lost: too few lock servers answered last time.
-        address: of this node, as shown to others.
-        refusal: the last refusal of its admission, until it operates.
-        health: of its program; None: it is not monitored.
-        unconfirmed: whether its program runs although the store has not confirmed it yet.
-        stays_available: whether it is ephemeral, and serves although it does not operate.
-        keeps_program: whether its program may go on during its upgrade.
+        installed, lowest: The installed release, and the oldest version that it supports.
+        acting: The acting version as this node knows it; None before the cluster has formed.
+        operating: The version that this node behaves as; None while it does not operate.
+        reason: Why the node does not operate.
+        rule: The rule by which the store keeps the node from operating; otherwise "".
+        provisional: The version whose provisional behaviour is also on, during a probation.
+        epoch: The number of this node's mastership; 0 unless it is the master.
+        store_failure: Why the last request to the store failed; "" if it succeeded.
+        since_heartbeat_s: Seconds since the last heartbeat of a master; None if there was none.
+        failure: Why the callbacks of the last switch failed; "" if they succeeded.
+        switching: The version whose callbacks are running.
+        suspended_s, store_unreachable_s, quorum_lost_s: How long each of these states has lasted.
+        quorum_lost: Whether too few lock servers answered the last request.
+        address: The address of this node, as it is shown to others.
+        refusal: The last refusal to admit this node. It is kept until the node operates.
+        health: The health of the program; None if it is not monitored.
+        unconfirmed: Whether the program runs although the store has not confirmed the node yet.
+        stays_available: Whether the node is ephemeral, and serves although it does not operate.
+        keeps_program: Whether the program may keep running while the node is upgraded.
     """
 
     name: str

@@ -14,11 +14,12 @@ class Check(Struct, frozen=True, kw_only=True):
     """A number that is measured on an upgraded node, and its bounds.
 
     Attributes:
-        name: for people.
-        at_least, at_most: bounds; None: there is none.
-        at_most_times: how many times that of nodes without the new version it may be.
-        samples: how many measurements a judgement needs. Their mean is judged.
-        interval_s: seconds from one measurement to the next; the shortest one of a node counts.
+        name: The name that operators see.
+        at_least, at_most: Fixed bounds; None means no bound.
+        at_most_times: A bound relative to the nodes without the new version. For example, 1.5
+            allows one and a half times their value.
+        samples: The number of measurements whose mean is compared with the bounds.
+        interval_s: Seconds between measurements. A node uses the shortest interval of its checks.
     """
 
     name: str

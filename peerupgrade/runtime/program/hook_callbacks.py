@@ -56,7 +56,7 @@ _LET_IT_FAIL = "do not catch this error: the hook runs again from its last saved
 
 
 class StepContext(OldStepContext):
-    """Argument of a hook.
+    """The argument of a function that is registered with `Node.before` or `Node.migration`.
 
     Attributes:
         version: version that the hook was registered for.

@@ -28,14 +28,14 @@ def _ignore(_reason: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class TurnContext:
-    """Argument of a callback for a step.
+    """The argument of a callback that is registered with `Node.on_turn`.
 
     Attributes:
         step: name of the step.
         version: version to install on the node.
         before: version that was installed when its upgrade started.
         attempt: 1, or more if an operator has retried the step.
-        task: what the restart step does instead of a restart, if it is not "" or `restart`.
+        task: the task that the restart step should run; "" or `restart` for a plain restart.
         report_wait: call it with what the step waits for, and with "" once it goes on. Operators
             see the text, and the time limit of the step starts again with each call.
     """
