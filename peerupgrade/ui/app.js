@@ -612,7 +612,8 @@ function enter() {
   state.filter = "";
   LOADED[view().name]?.();
   draw();
-  byId("main").focus();
+  byId("main").focus({ preventScroll: true }); // or the menu would scroll out of sight
+  scrollTo(0, 0);
 }
 
 takeToken();
