@@ -116,7 +116,7 @@ class Run:
         return self.options.processes or default
 
     def each(self, count: int, what: str) -> Iterator[int]:
-        """Iterate over the numbers from 0, with a progress bar, or a line if that is no terminal."""
+        """Iterate over the numbers from 0, with a progress bar, or one line outside a terminal."""
         console = Console(stderr=True)
         if console.is_terminal:
             yield from track(range(count), what, console=console, transient=True)

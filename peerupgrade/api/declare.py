@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from enum import Enum
 from typing import Any, Generic, Literal, ParamSpec, Protocol, Self, TypeVar, get_origin, overload
 from urllib.parse import quote, urlencode
 
 from peerupgrade.api.structs.status import Probe
+from peerupgrade.api.tokens import Scope
 from peerupgrade.errors import ConfigError
 
 JSON = "application/json"
@@ -16,21 +16,6 @@ EVENT_STREAM = "text/event-stream"
 P = ParamSpec("P")
 Q = TypeVar("Q")
 R = TypeVar("R")
-
-
-class Scope(Enum):
-    """Access to an endpoint, in ascending order."""
-
-    PAGE = "No token needed: it says nothing about the cluster."
-    PUBLIC = "No token needed."
-    READ = "Token needed unless the node listens on loopback."
-    OPERATE = "Token needed."  # also for endpoints that are expensive for the node
-    ADMIN = "Token with the scope admin needed."  # what cannot be taken back
-
-    def includes(self, other: Scope) -> bool:
-        """True if a token of this scope allows endpoints of the other one."""
-        order = list(Scope)
-        return order.index(self) >= order.index(other)
 
 
 class Caller(Protocol):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peerupgrade.api.declare import Endpoint, Get, Post, Scope, Stream
+from peerupgrade.api.declare import Endpoint, Get, Post, Stream
 from peerupgrade.api.structs import conversion, requests, status
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
@@ -21,6 +21,7 @@ from peerupgrade.api.structs.upgrade import (
     Upgrade,
     UpgradePlan,
 )
+from peerupgrade.api.tokens import Scope
 
 _HTML = "text/html; charset=utf-8"
 _METRICS = "text/plain; version=0.0.4; charset=utf-8"

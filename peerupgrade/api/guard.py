@@ -17,9 +17,9 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from peerupgrade.api.declare import JSON, Scope
+from peerupgrade.api.declare import JSON
 from peerupgrade.api.structs.base import Error
-from peerupgrade.api.tokens import Token
+from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.errors import (
     NotFoundError,
     PeerUpgradeError,

@@ -6,9 +6,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
-from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
@@ -18,10 +17,13 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.rollout.commands import OperatorCommand
 from peerupgrade.errors import ConfigError
 from peerupgrade.ports import Traffic
 from peerupgrade.telemetry.measurements import Measurements
+
+if TYPE_CHECKING:  # an embedded node imports this module, but loads these only for operators
+    from peerupgrade.core.data.rehearsal import Rehearsal
+    from peerupgrade.core.rollout.commands import OperatorCommand
 
 
 @dataclass(frozen=True, slots=True)

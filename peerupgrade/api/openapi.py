@@ -14,9 +14,10 @@ from typing import Any
 from msgspec import Struct
 from msgspec.json import schema_components
 
-from peerupgrade.api.declare import EVENT_STREAM, JSON, Endpoint, Scope
+from peerupgrade.api.declare import EVENT_STREAM, JSON, Endpoint
 from peerupgrade.api.endpoints import ENDPOINTS
 from peerupgrade.api.structs.base import Error, Request, Response
+from peerupgrade.api.tokens import Scope
 
 # `name: text` below "Attributes:", with its further lines, or "`name`: text" as a whole docstring.
 _ATTRIBUTES = re.compile(r"^(?:    (\w+(?:, \w+)*)|`(\w+)`): (.+(?:\n {8,}\S.*)*)", re.MULTILINE)

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import re
-import socket
-import ssl
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from typing import Any
@@ -20,6 +17,7 @@ from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.declare import JSON, Endpoint, Stream
 from peerupgrade.api.endpoints import ENDPOINTS, Contract
 from peerupgrade.api.guard import Guard, HttpError, errors_as_json
+from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.old_names import encode, old_headers, rename_parameters
 from peerupgrade.api.routes import HANDLERS, Handlers
@@ -27,9 +25,8 @@ from peerupgrade.api.structs.base import TEXT_MAX
 from peerupgrade.api.structs.status import Probe
 from peerupgrade.api.tokens import Token
 from peerupgrade.compat.guide import SECTIONS
-from peerupgrade.errors import ConfigError
 from peerupgrade.guide.html import CONTENT_SECURITY_POLICY
-from peerupgrade.settings import is_loopback, is_wildcard, split_address
+from peerupgrade.settings import is_loopback, split_address
 
 _BODY_BYTES_MAX = 64 * 1024
 _KEEP_ALIVE_S = 15.0
@@ -223,62 +220,22 @@ class HttpServer:
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=_SHUTDOWN_S)
 
     async def start(self) -> str:
-        """Start listening.
-
-        Returns:
-            The base URL with the actual port. If the server listens on all addresses, the URL uses
-            loopback.
+        """Start listening, and return the base URL; see `Listener.url`.
 
         Raises:
             ConfigError: the address cannot be used.
         """
+        listener = await open_listener(self._listen)
+        await self.serve(listener)
+        return listener.url(tls=self._certificate is not None)
+
+    async def serve(self, listener: Listener) -> None:
+        """Start answering at sockets that already listen; `stop` closes them."""
         tls = self._certificate.context if self._certificate is not None else None
-        await _listen(self._runner, self._listen, tls)
-        port = self._runner.addresses[0][1]
-        host, _ = split_address(self._listen)
-        host = "127.0.0.1" if is_wildcard(host) else host
-        scheme = "http" if self._certificate is None else "https"
-        return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+        await self._runner.setup()
+        for listening in listener.sockets:
+            await web.SockSite(self._runner, listening, ssl_context=tls).start()
 
     async def stop(self) -> None:
         """Stop the server; streams end immediately."""
         await self._runner.cleanup()
-
-
-async def check_listen(listen: str) -> None:
-    """Check that a server could listen at an address now.
-
-    Raises:
-        ConfigError: it could not.
-    """
-    runner = web.AppRunner(web.Application())
-    await _listen(runner, listen)
-    await runner.cleanup()
-
-
-async def _listen(runner: web.AppRunner, listen: str, tls: ssl.SSLContext | None = None) -> None:
-    """Start a server; `::` includes IPv4, and stands for IPv4 alone on a machine without IPv6."""
-    host, port = split_address(listen)
-    await runner.setup()
-    try:
-        if host == "::" and socket.has_dualstack_ipv6():
-            both = socket.create_server((host, port), family=socket.AF_INET6, dualstack_ipv6=True)
-            await web.SockSite(runner, both, ssl_context=tls).start()
-        else:
-            host = "0.0.0.0" if host == "::" else host  # noqa: S104
-            await web.TCPSite(runner, host, port, ssl_context=tls).start()
-    except OSError as error:
-        await runner.cleanup()
-        raise _cannot_listen(listen, error) from error
-
-
-def _cannot_listen(listen: str, error: OSError) -> ConfigError:
-    if error.errno == errno.EADDRINUSE:
-        return ConfigError(
-            f"cannot listen on {listen}: the port is in use",
-            hint="stop the other program or choose another port; port 0 takes a free one",
-        )
-    return ConfigError(
-        f"cannot listen on {listen}: {error.strerror or error}",
-        hint="give an address of this machine and a port that this user may use",
-    )

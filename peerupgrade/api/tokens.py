@@ -3,12 +3,28 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import Enum
 from hmac import compare_digest
 
-from peerupgrade.api.declare import Scope
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.texts import entries, plain, read_file
 from peerupgrade.wording.secrecy import keep_secret
+
+
+class Scope(Enum):
+    """Access to an endpoint, in ascending order."""
+
+    PAGE = "No token needed: it says nothing about the cluster."
+    PUBLIC = "No token needed."
+    READ = "Token needed unless the node listens on loopback."
+    OPERATE = "Token needed."  # also for endpoints that are expensive for the node
+    ADMIN = "Token with the scope admin needed."  # what cannot be taken back
+
+    def includes(self, other: Scope) -> bool:
+        """True if a token of this scope allows endpoints of the other one."""
+        order = list(Scope)
+        return order.index(self) >= order.index(other)
+
 
 _SCOPES = {"read": Scope.READ, "operate": Scope.OPERATE, "admin": Scope.ADMIN}
 _CHARS_MIN = 16  # a shorter one could be guessed

@@ -10,11 +10,11 @@ import asyncio
 from collections.abc import AsyncIterator, Container
 from contextlib import AsyncExitStack
 
-from aiohttp import web
+from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from peerupgrade.errors import SuspendedError
-from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.reachable import running_reachable
 
 NODE = web.AppKey("peerupgrade", Node)
@@ -33,6 +33,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         unguarded: paths of other requests that last long or must always work, without the prefix of
             an outer application.
     """
+    internals = internals_of(node)
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
@@ -50,24 +51,41 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
             await asyncio.sleep(_POLL_S)
         node.startup_done()
 
-    @web.middleware
-    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
-        upgrade = request.headers.get("Upgrade", "")  # others, such as h2c, are ignored by aiohttp
+    def is_unguarded(request: web.Request) -> bool:
         if not prefixes:
             prefixes.append(_prefix(request, app))
-        paths = (request.path, request.path.removeprefix(prefixes[0]))
-        if any(path in unguarded for path in paths) or upgrade.strip().lower() == "websocket":
+        return request.path in unguarded or request.path.removeprefix(prefixes[0]) in unguarded
+
+    @web.middleware
+    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
+        upgrade = request.headers.get(hdrs.UPGRADE)  # others, such as h2c, are ignored by aiohttp
+        is_websocket = upgrade is not None and upgrade.strip().lower() == "websocket"
+        if is_websocket or (unguarded != () and is_unguarded(request)):
             return await handler(request)
-        async with AsyncExitStack() as stack:
-            try:
-                await stack.enter_async_context(node.guard(f"{request.method} {request.path}"))
-            except SuspendedError as error:
-                raise web.HTTPServiceUnavailable(headers={"Retry-After": "1"}) from error
+        name, guards = f"{request.method} {request.path}", internals.application.guards
+        operation = guards.begin_if_steady(name)
+        if operation is None:
+            return await _guarded(node, name, request, handler)
+        try:
             return await handler(request)
+        finally:
+            guards.end(operation)
 
     app[NODE] = node
     app.cleanup_ctx.append(run)
     app.middlewares.append(guard)
+
+
+async def _guarded(
+    node: Node, name: str, request: web.Request, handler: Handler
+) -> web.StreamResponse:
+    """Handle a request while the node is not steady, so that it may have to wait or fail."""
+    async with AsyncExitStack() as stack:
+        try:
+            await stack.enter_async_context(node.guard(name))
+        except SuspendedError as error:
+            raise web.HTTPServiceUnavailable(headers={"Retry-After": "1"}) from error
+        return await handler(request)
 
 
 def _prefix(request: web.Request, app: web.Application) -> str:

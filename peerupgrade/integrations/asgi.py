@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 from typing import Any, TypeAlias
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
-from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.reachable import running_reachable
 
 Message: TypeAlias = MutableMapping[str, Any]
@@ -46,6 +46,7 @@ class NodeMiddleware:
     def __init__(self, app: Application, node: Node, *, unguarded: Container[str] = ()) -> None:
         self._app = app
         self._node = node
+        self._internals = internals_of(node)
         self._unguarded = unguarded
         self._has_lifespan = False
         self._starting: asyncio.Future[None] | None = None
@@ -62,13 +63,23 @@ class NodeMiddleware:
                 self._has_lifespan = False  # tests may go on without these events
             return
         starting = None if self._has_lifespan else self._start()
-        paths = (scope["path"], _route(scope))
-        if scope["type"] == "http" and not any(path in self._unguarded for path in paths):
-            if starting is not None:
-                await asyncio.wait([starting], timeout=_START_S)
-            await self._guarded(scope, receive, send)
-        else:
+        if scope["type"] != "http" or (self._unguarded != () and self._is_unguarded(scope)):
             await self._app(scope, receive, send)
+            return
+        if starting is not None and not starting.done():
+            await asyncio.wait([starting], timeout=_START_S)
+        name, guards = f"{scope['method']} {scope['path']}", self._internals.application.guards
+        operation = guards.begin_if_steady(name)
+        if operation is None:
+            await self._guarded(name, scope, receive, send)
+            return
+        try:
+            await self._app(scope, receive, send)
+        finally:
+            guards.end(operation)
+
+    def _is_unguarded(self, scope: Message) -> bool:
+        return scope["path"] in self._unguarded or _route(scope) in self._unguarded
 
     def _start(self) -> asyncio.Future[None] | None:
         """Start the node without lifespan events; return what is done once it operates."""
@@ -105,10 +116,10 @@ class NodeMiddleware:
             starting.cancel()
             await self._node.stop()
 
-    async def _guarded(self, scope: Message, receive: Receive, send: Send) -> None:
+    async def _guarded(self, name: str, scope: Message, receive: Receive, send: Send) -> None:
+        """Handle a request while the node is not steady, so that it may have to wait or fail."""
         async with AsyncExitStack() as stack:
             try:
-                name = f"{scope['method']} {scope['path']}"
                 await stack.enter_async_context(self._node.guard(name))
             except SuspendedError:
                 await _send_unavailable(send)

@@ -13,9 +13,6 @@ from typing import TypeAlias
 from peerupgrade.adapters.addresses import to_text
 from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
-from peerupgrade.adapters.embedded.binary import find_server
-from peerupgrade.adapters.embedded.server import EmbeddedServer, is_intact, keep_running
-from peerupgrade.adapters.embedded.shared import hold_server, shared_server
 from peerupgrade.adapters.gossip import gossip_link
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.connect import Access, RedisLink
@@ -25,7 +22,7 @@ from peerupgrade.adapters.redis.partitions import PartitionedStore
 from peerupgrade.adapters.redis.servers import Servers
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import StoreUrl, parse_store_url
-from peerupgrade.api.server import check_listen
+from peerupgrade.api.listener import check_listen
 from peerupgrade.compat.first_format import own_store
 from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.replies import View
@@ -110,12 +107,20 @@ def hold_embedded_store(settings: Settings) -> int:
     """Return a file descriptor that keeps the shared store running; -1: the node has another."""
     directory = _embedded_directory(settings)
     shares = not settings.store and directory.name == _SHARED_STORE
-    return hold_server(directory) if shares else -1
+    if not shares:
+        return -1
+    from peerupgrade.adapters.embedded.shared import hold_server
+
+    return hold_server(directory)
 
 
 @asynccontextmanager
 async def _embedded_store(settings: Settings) -> AsyncIterator[str]:
     """Start a server for a node without a store, and yield its URL."""
+    # A node that is given a store, as in every real deployment, never loads these modules.
+    from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
+    from peerupgrade.adapters.embedded.shared import shared_server
+
     directory = _embedded_directory(settings)
     if directory.name != _SHARED_STORE:
         _log.info("%s: no store is given, so it starts a server of its own", settings.name)
@@ -125,6 +130,12 @@ async def _embedded_store(settings: Settings) -> AsyncIterator[str]:
     else:
         async with shared_server(directory) as url:
             yield url
+
+
+def _is_embedded_store_intact(settings: Settings) -> bool:
+    from peerupgrade.adapters.embedded.server import is_intact
+
+    return is_intact(_embedded_directory(settings))
 
 
 def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]:
@@ -152,6 +163,8 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
     if not settings.ephemeral:
         _check_directory(state_directory(settings))
     if not settings.store:
+        from peerupgrade.adapters.embedded.binary import find_server
+
         find_server()
     store_links(settings, parse_store_url(settings.store or _ANY_STORE))
     if settings.listen:
@@ -301,6 +314,6 @@ async def open_ports(
             DirectWriter() if settings.ephemeral else disk_writer(state_directory(settings)),
             is_new_cluster=is_new_cluster,
             store_place=place,
-            is_store_intact=not settings.store and is_intact(_embedded_directory(settings)),
+            is_store_intact=not settings.store and _is_embedded_store_intact(settings),
         )
         yield ports, links

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.session import Membership
@@ -19,13 +20,15 @@ from peerupgrade.core.node import NodeCore
 from peerupgrade.runtime.conditions import NodeConditions
 from peerupgrade.runtime.driver import Driver, Ports
 from peerupgrade.runtime.event_log import Events
-from peerupgrade.runtime.operations import Operations
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
 from peerupgrade.runtime.receivers import Notifying
 from peerupgrade.runtime.serving import Listening
 from peerupgrade.runtime.version_reader import VersionReader
 from peerupgrade.runtime.waiters import Waiters
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.operations import Operations
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +42,7 @@ class Started:
     driver: Driver
     waiters: Waiters
     conditions: NodeConditions
-    operations: Operations
+    operations: Callable[[], Operations]  # loads them on first use; see `on_demand`
 
 
 @dataclass(slots=True)

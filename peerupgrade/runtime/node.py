@@ -19,9 +19,10 @@ import socket
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from functools import partial
+from functools import cache, partial
+from math import inf
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from msgspec.structs import replace
 
@@ -29,7 +30,7 @@ from peerupgrade import __version__
 from peerupgrade.adapters.addresses import resolve
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.data.pace import Pace
-from peerupgrade.core.explain.node_status import NodeStatus
+from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
@@ -62,11 +63,18 @@ from peerupgrade.runtime.event_log import Events
 from peerupgrade.runtime.fork_memory import ForkMemory
 from peerupgrade.runtime.internals import Internals, Started
 from peerupgrade.runtime.lifetime import NodeThread, StopAtEnd
-from peerupgrade.runtime.notifier import Notifier
-from peerupgrade.runtime.operations import Operations
+from peerupgrade.runtime.on_demand import notifier_class, operations_class
+from peerupgrade.runtime.process_id import KNOWN_PROCESS_ID, remember_process_id
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.calling import check_callback
-from peerupgrade.runtime.program.guards import Guards, running_loop
+from peerupgrade.runtime.program.guards import (
+    Gates,
+    Guards,
+    Operation,
+    Steady,
+    current_operation,
+    running_loop,
+)
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.switches import OnActing
@@ -80,6 +88,9 @@ from peerupgrade.runtime.version_reader import VersionReader, supported
 from peerupgrade.runtime.waiters import Waiters, finishes_within
 from peerupgrade.settings import Settings, WorkerSettings, check_name
 from peerupgrade.wording.secrecy import keep_secret, masked
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.operations import Operations
 
 log = logging.getLogger("peerupgrade")
 
@@ -137,6 +148,7 @@ class Node(OldNode):
         self._is_running = False
         self._started: Started | None = None
         self._has_warned = False
+        self._gates_scheme = self.scheme  # by which the remembered answers of gates were computed
         self._lacks_types = False  # the cluster was last seen below the protocol level for them
         self._expects_startup = False
         self._startup: Startup | None = None
@@ -199,28 +211,33 @@ class Node(OldNode):
         if self._fork_memory is not None and (told := self._fork_memory.recall()):
             core.membership.receive_peer_record(told)  # it has no effects before the start
         driver = Driver(core, ports, self._application, self._after_input)
-        operations = Operations(
-            cluster=self.settings.cluster,
-            versions=self._versions,
-            core=core,
-            driver=driver,
-            ports=ports,
-            links=links,
-            application=self._application,
-            waiters=self._waiters,
-            event_log=self._events,
-            receivers=role.receivers,
-        )
+        self._application.guards.now_s, waiters = ports.clock.now_s, self._waiters
+
+        @cache
+        def operations() -> Operations:
+            return operations_class()(
+                cluster=self.settings.cluster,
+                versions=self._versions,
+                core=core,
+                driver=driver,
+                ports=ports,
+                links=links,
+                application=self._application,
+                waiters=waiters,
+                event_log=self._events,
+                receivers=role.receivers,
+            )
+
         conditions = NodeConditions(core, driver, self._waiters, ports, self.settings.cluster)
         self._startup = Startup(driver.feed, ports.clock.now_s) if has_startup else None
-        place = os.getpid(), asyncio.get_running_loop()
+        place = remember_process_id(), asyncio.get_running_loop()
         self._started = Started(*place, core, ports, driver, self._waiters, conditions, operations)
         driver.start()
         if self._startup is not None and self._application.switches.has_callbacks:
             operates = partial(self._waiters.until, lambda: core.membership.operating is not None)
             driver.spawn(self._startup.limit(operates))
         for wanted in role.receivers:
-            driver.spawn(Notifier(wanted, operations).run())
+            driver.spawn(notifier_class()(wanted, operations()).run())
         if ports.transport is not None:
             await ports.transport.start(driver.receive_packet)
         if core.config.has_own_program:
@@ -336,7 +353,11 @@ class Node(OldNode):
         """
         if not self.settings.listen:
             return ""
-        self._internals.served = served = await serve(self.settings, self.operations, self._http)
+        role, view = self._internals.role, self._parts.operations
+        # A node that installs releases must load its server before an installation replaces it.
+        on_demand = role.joins and role.has_own_program and not self._application.turns.installs
+        served = await serve(self.settings, view, self._http, on_demand=on_demand)
+        self._internals.served = served
         if not self.settings.address:
             self._parts.driver.feed(DetailsChanged(address=served.address))
         return served.url
@@ -351,7 +372,7 @@ class Node(OldNode):
         parts = self._started
         if parts is None or not self._is_running or parts.conditions.is_stopping:
             return
-        parts.conditions.is_stopping = True
+        self._refuse_operations(parts)
         if leave is None:
             leave = self.settings.on_stop == "leave"
         try:
@@ -367,12 +388,16 @@ class Node(OldNode):
         """Stop the node without leaving the cluster, as if its process had died; for tests."""
         parts = self._started
         if parts is not None and self._is_running:
-            parts.conditions.is_stopping = True
+            self._refuse_operations(parts)
             await self._dismiss_stop_at_end()
             await self._http.aclose()
             await parts.driver.close()
             await self._resources.aclose()
             self._is_running = False
+
+    def _refuse_operations(self, parts: Started) -> None:
+        parts.conditions.is_stopping = True
+        self._application.guards.steady = None
 
     async def _dismiss_stop_at_end(self) -> None:
         pending, self._stop_at_end = self._stop_at_end, None
@@ -465,7 +490,19 @@ class Node(OldNode):
             VersionError: the version cannot be read.
             UnavailableError: the answer is not known, and there is no fallback.
         """
-        wanted = self._parse(version)
+        # A gate is asked on every request, so the usual case calls no other method.
+        operation, guards = current_operation(), self._application.guards
+        if operation is not None and operation.guards is guards:
+            gates = operation.gates
+        else:
+            steady = guards.steady
+            gates = steady.gates if steady and steady.process == KNOWN_PROCESS_ID[0] else None
+        if gates is not None and not provisional:
+            return gates[version]
+        return self._answer(self._parse(version), provisional=provisional, fallback=fallback)
+
+    def _answer(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
+        """Answer a gate in any state of the node."""
         behaviour = self._application.guards.current or self._behaviour()
         self._warn_if_elsewhere()
         self._note_poll(wanted)
@@ -525,19 +562,31 @@ class Node(OldNode):
             SuspendedError: the node may not operate now. If its process was frozen for longer than
                 its lease, it first waits a moment to be admitted again.
         """
-        if self._must_wait_for_return():
-            await self._inside(self._parts.conditions.wait_returned())
-        with self._guarded(name) as version:
-            yield version
+        guards = self._application.guards
+        operation = guards.begin_if_steady(name)
+        if operation is None:
+            if self._must_wait_for_return():
+                await self._inside(self._parts.conditions.wait_returned())
+            guards, operation = self._begin_operation(name)
+        try:
+            yield str(operation.behaviour.version)
+        finally:
+            guards.end(operation)
 
     @contextmanager
     def guard_sync(self, name: str = "") -> Iterator[str]:
         """Mark an operation in synchronous code, with `with` or as a decorator; see `guard`."""
-        if self._must_wait_for_return() and running_loop() is not self._parts.loop:
-            returned = self._parts.conditions.wait_returned()
-            asyncio.run_coroutine_threadsafe(returned, self._parts.loop).result()
-        with self._guarded(name) as version:
-            yield version
+        guards = self._application.guards
+        operation = guards.begin_if_steady(name)
+        if operation is None:
+            if self._must_wait_for_return() and running_loop() is not self._parts.loop:
+                returned = self._parts.conditions.wait_returned()
+                asyncio.run_coroutine_threadsafe(returned, self._parts.loop).result()
+            guards, operation = self._begin_operation(name)
+        try:
+            yield str(operation.behaviour.version)
+        finally:
+            guards.end(operation)
 
     def _must_wait_for_return(self) -> bool:
         self._follow_fork()
@@ -547,13 +596,21 @@ class Node(OldNode):
         is_alive = parts.process == os.getpid() and parts.loop.is_running()
         return is_alive and self._application.guards.current is None
 
-    @contextmanager
-    def _guarded(self, name: str) -> Iterator[str]:
-        outer = self._application.guards.current
+    def _begin_operation(self, name: str) -> tuple[Guards, Operation]:
+        """Begin an operation in any state of the node; return it with the guards that count it."""
+        guards = self._application.guards
+        outer = guards.current
         if outer is not None:
-            with self._application.guards.running(outer, name):
-                yield str(outer.version)
-            return
+            return guards, guards.begin(outer, name)
+        while True:
+            behaviour = self._behaviour_for_operation()
+            operation = guards.begin(behaviour, name)
+            # The node's thread may have switched meanwhile, without waiting for this operation.
+            if self._behaviour() == behaviour:
+                return guards, operation
+            guards.end(operation)
+
+    def _behaviour_for_operation(self) -> Behaviour:
         behaviour, parts = self._behaviour(), self._started
         if behaviour is None or parts is None or parts.conditions.is_stopping:
             reason = parts.core.membership.reason if parts is not None else "it was not started"
@@ -562,8 +619,7 @@ class Node(OldNode):
             raise SuspendedError(
                 f"node {self.settings.name!r} does not operate: {reason or 'its lease has expired'}"
             )
-        with self._application.guards.running(behaviour, name):
-            yield str(behaviour.version)
+        return behaviour
 
     @property
     def is_running(self) -> bool:
@@ -572,7 +628,8 @@ class Node(OldNode):
 
     def status(self) -> NodeStatus:
         """Return the status of this node without asking the store."""
-        return self.operations.status()
+        parts = self._parts
+        return node_status(parts.core, parts.ports.clock.now_s())
 
     @property
     def operations(self) -> Operations:
@@ -581,7 +638,7 @@ class Node(OldNode):
         Raises:
             UnavailableError: the node was never started.
         """
-        return self._parts.operations
+        return self._parts.operations()
 
     @property
     def scheme(self) -> Scheme:
@@ -897,11 +954,28 @@ class Node(OldNode):
             if has_data and record is not None and record.acting is not None:
                 self._note_types(record.level >= TYPES_LEVEL)
         if self._started is not None:
+            self._application.guards.steady = self._steady(self._started)
             self._started.conditions.log_trouble()
             self._tell_later_workers(self._started.core.membership)
         self._waiters.notify()
         for callback in self._internals.after_input:
             callback()
+
+    def _steady(self, parts: Started) -> Steady | None:
+        """Return what requests and gates may rely on until the next input; None if nothing."""
+        membership = parts.core.membership
+        is_starting = self._startup is not None and not self._startup.is_over  # it counts the gates
+        if membership.operating is None or is_starting or parts.conditions.is_stopping:
+            return None
+        behaviour = Behaviour(membership.operating, membership.provisional)
+        if behaviour != last_behaviour(membership):  # the answers would change if the lease ended
+            return None
+        known = self._application.guards.steady
+        gates = known.gates if known is not None else None
+        if gates is None or gates.behaviour != behaviour or self._gates_scheme is not self.scheme:
+            gates, self._gates_scheme = Gates(behaviour, self._parse), self.scheme
+        until_s = membership.lease.deadline_s if membership.lease.duration_s else inf
+        return Steady(gates, parts.process, until_s)
 
     def _tell_later_workers(self, membership: Membership) -> None:
         if self._fork_memory is None:
@@ -917,6 +991,11 @@ class Node(OldNode):
         if lacked_types and keeps_types:
             for collection in self._application.collections.values():
                 collection.announce_types()
+
+
+def internals_of(node: Node) -> Internals:
+    """Return a node's interface for the rest of this package; programs do not use it."""
+    return node._internals  # noqa: SLF001 - this function is the one way to it from outside
 
 
 def _config(settings: Settings, scheme: Scheme) -> NodeConfig:

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from peerupgrade.api.certificates import ServerCertificate
-from peerupgrade.api.declare import Scope
 from peerupgrade.api.discovery import is_published, publish, withdraw
+from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.api.node_view import NodeView
-from peerupgrade.api.server import HttpServer
-from peerupgrade.api.tokens import Token, read_tokens
-from peerupgrade.errors import ConfigError
+from peerupgrade.api.tokens import Scope, Token, read_tokens
+from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.runtime.on_demand import server_class
 from peerupgrade.settings import Settings, is_loopback, is_wildcard, split_address
+
+log = logging.getLogger("peerupgrade")
 
 _PUBLISH_S = 5.0  # between two checks that commands can find the node
 
@@ -79,27 +82,60 @@ def read_certificate(settings: Settings) -> ServerCertificate | None:
     return ServerCertificate(*files)
 
 
-async def serve(settings: Settings, view: NodeView, stack: AsyncExitStack) -> Listening:
+async def serve(
+    settings: Settings, view: Callable[[], NodeView], stack: AsyncExitStack, *, on_demand: bool
+) -> Listening:
     """Serve the API until the stack is closed.
 
     Args:
-        settings: settings of the node; `listen` must not be empty.
-        view: the node.
-        stack: closes the server.
+        settings: The node's settings; `listen` must not be empty.
+        view: Returns what the server shows of the node.
+        stack: Closes the server.
+        on_demand: Whether to load the server only when its first client connects. The port, the
+            tokens and the certificate are always checked at once.
 
     Raises:
         ConfigError: the address cannot be used.
     """
-    tokens = read_access(settings)
-    server = HttpServer(view, settings.listen, tokens, read_certificate(settings))
-    url = await server.start()
-    stack.push_async_callback(server.stop)
+    tokens, certificate = read_access(settings), read_certificate(settings)
+    listener = await open_listener(settings.listen)
+    stack.callback(listener.close)
+    url = listener.url(tls=certificate is not None)
+    running = await stack.enter_async_context(AsyncExitStack())
+    published = AsyncExitStack()
+
+    async def start_server() -> None:
+        server = server_class()(view(), settings.listen, tokens, certificate)
+        running.push_async_callback(server.stop)
+        await server.serve(listener)
+
+    if on_demand:
+        waiting = asyncio.create_task(_start_on_demand(listener, start_server, published))
+        stack.push_async_callback(asyncio.wait, [waiting])
+        stack.callback(waiting.cancel)
+    else:
+        await start_server()
+    await stack.enter_async_context(published)
     if not settings.ephemeral:  # it writes no file
-        await stack.enter_async_context(_published(settings, url, tokens))
+        await published.enter_async_context(_published(settings, url, tokens))
     host, _ = split_address(settings.listen)
     parts = urlsplit(url)
     public = f"{parts.scheme}://{socket.getfqdn()}:{parts.port}"
     return Listening(url, public if is_wildcard(host) else url, tokens)
+
+
+async def _start_on_demand(
+    listener: Listener, start_server: Callable[[], Awaitable[None]], published: AsyncExitStack
+) -> None:
+    await listener.wait_for_client()
+    try:
+        await asyncio.to_thread(server_class)  # the application's requests go on meanwhile
+        await start_server()
+    except Exception as error:
+        trace = None if isinstance(error, UnavailableError) else error
+        log.warning("This node no longer serves its HTTP interface: %s", error, exc_info=trace)
+        listener.close()  # so that clients try another node instead of waiting
+        await published.aclose()
 
 
 def _publish(settings: Settings, url: str, tokens: list[Token]) -> Path | None:

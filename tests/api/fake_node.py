@@ -5,10 +5,9 @@ import contextlib
 import threading
 from collections import Counter
 
-from peerupgrade.api.declare import Scope
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.api.server import HttpServer
-from peerupgrade.api.tokens import Token
+from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting

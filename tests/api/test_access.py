@@ -9,9 +9,8 @@ from fake_node import FakeNode
 import peerupgrade
 from peerupgrade.api import guard
 from peerupgrade.api.certificates import ServerCertificate
-from peerupgrade.api.declare import Scope
 from peerupgrade.api.server import HttpServer
-from peerupgrade.api.tokens import Token, read_tokens
+from peerupgrade.api.tokens import Scope, Token, read_tokens
 from peerupgrade.core.messages.requests import SetHold
 from tests.support.certificates import write_certificate
 

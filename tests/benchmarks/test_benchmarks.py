@@ -122,6 +122,7 @@ MEASURED = {
     ("name", "options"),
     [
         ("collections", ["--scale", "0.02"]),
+        ("embedding", ["--scale", "0.01", "--trials", "1"]),
         ("gossip_packets", ["--scale", "0.01"]),
         ("migration", ["--scale", "0.002"]),
         ("partitions", ["--scale", "0.01", "--trials", "1"]),

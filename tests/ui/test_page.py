@@ -12,9 +12,8 @@ import pytest
 from aiohttp import ClientSession, web
 from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, FakeNode, serving
 
-from peerupgrade.api.declare import Scope
 from peerupgrade.api.rollout_picture import COLOURS
-from peerupgrade.api.tokens import Token
+from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.rollout.commands import AbortRollout

@@ -151,10 +151,8 @@ class ApplicationRunner:
         match effect:
             case Switch():
                 self._spawn(self._switch(effect))
-            case Drain(behaviour, attempt) if self._application.guards.are_drained(behaviour):
-                asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
             case Drain(behaviour, attempt):
-                self._spawn(self._drain(behaviour, attempt))
+                self._begin_drain(behaviour, attempt)
             case RunHooks():
                 self._hooks = self._spawn(self._run_hooks(effect))
             case StopHooks():
@@ -185,6 +183,15 @@ class ApplicationRunner:
             else:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
                 self._feed(Switched(effect.attempt))
+
+    def _begin_drain(self, behaviour: Behaviour, attempt: int) -> None:
+        guards = self._application.guards
+        # Other threads must not begin further operations with the old behaviour after this check.
+        guards.steady = None
+        if guards.are_drained(behaviour):
+            asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
+        else:
+            self._spawn(self._drain(behaviour, attempt))
 
     async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
         guards, patience_s = self._application.guards, _PATIENCE_S

@@ -1,29 +1,74 @@
-"""Guarded operations in progress, by the behaviour that they use."""
+"""Guarded operations in progress, and the answers of the gates inside and outside of them.
+
+An application pays for this code on every request. Nearly always the node is *steady*: it operates,
+and nothing is about to change that. After each input the node publishes that fact as a `Steady`, so
+a request or a gate only has to look at one object. In every other state it takes the longer way
+through the node's membership, which gives the same results.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 
-from peerupgrade.core.model.versions import Behaviour
+from peerupgrade.core.model.versions import Behaviour, Version
+from peerupgrade.runtime.process_id import KNOWN_PROCESS_ID
+
+_ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
+
+
+class Gates(dict[str, bool]):
+    """Whether each version is active at one behaviour; an answer is computed on first use."""
+
+    def __init__(self, behaviour: Behaviour, parse: Callable[[str], Version]) -> None:
+        self.behaviour = behaviour
+        self._parse = parse
+
+    def __missing__(self, version: str) -> bool:
+        is_active = self.behaviour.version >= self._parse(version)
+        if len(self) < _ANSWERS_MAX:
+            self[version] = is_active
+        return is_active
+
+
+@dataclass(frozen=True, slots=True)
+class Steady:
+    """The state of a node that operates normally.
+
+    Attributes:
+        process: The process in which the node runs. A forked process must not trust this state.
+        until_s: The end of the node's lease, on its own clock. No operation may begin afterwards.
+    """
+
+    gates: Gates
+    process: int
+    until_s: float
 
 
 @dataclass(slots=True, eq=False)
-class _Operation:
-    """A guarded operation; tasks that it has started may outlive it."""
+class Operation:
+    """A guarded operation. Tasks that it has started may outlive it, and still refer to it.
 
-    guards: Guards
+    Attributes:
+        guards: Where the operation is counted; None once it has ended.
+        gates: The answers at its behaviour; None if the node was not steady when it began.
+        outer: The operation that was current when this one began.
+    """
+
+    guards: Guards | None
     behaviour: Behaviour
+    gates: Gates | None
     name: str
     began_s: float
-    is_running: bool = True
+    outer: Operation | None
 
 
-_current: ContextVar[_Operation | None] = ContextVar("peerupgrade_operation", default=None)
+_current: ContextVar[Operation | None] = ContextVar("peerupgrade_operation", default=None)
+current_operation = _current.get
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
@@ -35,76 +80,98 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
 
 
 class Guards:
-    """Counts guarded operations, and waits for the end of those with an old one (R15, R37).
+    """Counts guarded operations, and waits until those of an older behaviour have ended (R15, R37).
 
     Args:
-        loop: event loop of the node. Operations can also run in other threads.
+        loop: The node's event loop. Operations can also run in other threads.
+
+    Attributes:
+        steady: The node's state while it operates normally; otherwise None.
+        now_s: Reads the node's clock.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
-        self._operations: dict[_Operation, None] = {}  # oldest first
+        self.steady: Steady | None = None
+        self.now_s: Callable[[], float] = time.monotonic
+        self._operations: dict[Operation, None] = {}  # oldest first
         self._loop = loop
         self._changed = asyncio.Event()
+        self._waiters = 0
 
     @property
     def current(self) -> Behaviour | None:
-        """Behaviour of the guarded operation that the caller is part of; None if there is none."""
-        operation = _current.get()
-        if operation is None or operation.guards is not self or not operation.is_running:
-            return None
-        return operation.behaviour
+        """The behaviour of the operation that the caller is part of; None outside of one."""
+        operation = current_operation()
+        return operation.behaviour if operation is not None and operation.guards is self else None
 
     @property
     def count(self) -> int:
-        """Number of guarded operations in progress."""
+        """The number of guarded operations in progress."""
         return len(self._operations)
 
-    @contextmanager
-    def running(self, behaviour: Behaviour, name: str = "") -> Iterator[None]:
-        """Count one operation while the context lasts."""
-        now_s = self._now_s()
-        outer, operation = _current.get(), _Operation(self, behaviour, name, now_s)
+    def begin_if_steady(self, name: str) -> Operation | None:
+        """Begin an operation if the node is steady; return None if the node itself must decide."""
+        steady, outer, now_s = self.steady, current_operation(), self.now_s()
+        if steady is None or now_s >= steady.until_s or steady.process != KNOWN_PROCESS_ID[0]:
+            return None
+        if outer is not None and outer.guards is self:
+            return None  # it must continue the behaviour of the outer operation
+        operation = Operation(self, steady.gates.behaviour, steady.gates, name, now_s, outer)
+        self._operations[operation] = None
+        # The node's thread withdraws `steady` before it looks for old operations. So either that
+        # thread has seen this operation, or this thread sees the withdrawal.
+        if self.steady is not steady:
+            self.end(operation)
+            return None
+        _current.set(operation)
+        return operation
+
+    def begin(self, behaviour: Behaviour, name: str) -> Operation:
+        """Begin an operation with a behaviour that the node has chosen."""
+        steady = self.steady
+        gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
+        operation = Operation(self, behaviour, gates, name, self.now_s(), current_operation())
         self._operations[operation] = None
         _current.set(operation)
-        try:
-            yield
-        finally:
-            operation.is_running = False
-            del self._operations[operation]
-            _current.set(outer)  # `reset` would fail if another task ends the operation
-            if self._loop is None or self._loop is running_loop():
-                self._changed.set()
-            else:
-                with suppress(RuntimeError):  # the node has ended, and its loop, too
-                    self._loop.call_soon_threadsafe(self._changed.set)
+        return operation
 
-    def _now_s(self) -> float:
-        return time.monotonic() if self._loop is None else self._loop.time()
+    def end(self, operation: Operation) -> None:
+        """End an operation, and wake whoever waits for that."""
+        operation.guards = None
+        del self._operations[operation]
+        _current.set(operation.outer)  # `reset` would fail if another task ends the operation
+        operation.outer = None  # or tasks that start each other would keep an endless chain alive
+        if not self._waiters:
+            return
+        if self._loop is None or self._loop is running_loop():
+            self._changed.set()
+        else:
+            with suppress(RuntimeError):  # the node has ended, and its loop, too
+                self._loop.call_soon_threadsafe(self._changed.set)
 
     def are_drained(self, keep: Behaviour | None) -> bool:
-        """True if only operations with the behaviour `keep` are in progress."""
-        return all(one.behaviour == keep for one in tuple(self._operations))
+        """Return True if only operations with the behaviour `keep` are in progress."""
+        return all(operation.behaviour == keep for operation in tuple(self._operations))
 
     async def drained(self, keep: Behaviour | None) -> None:
         """Wait until only operations with the behaviour `keep` are in progress."""
-        while not self.are_drained(keep):
-            self._changed.clear()
-            await self._changed.wait()
+        self._waiters += 1
+        try:
+            while not self.are_drained(keep):
+                self._changed.clear()
+                await self._changed.wait()
+        finally:
+            self._waiters -= 1
 
     def oldest(self, keep: Behaviour | None, node: str) -> str:
-        """Describe the first operation that does not have the behaviour `keep`; "" if all have.
-
-        Args:
-            keep: as for `drained`.
-            node: its name.
-        """
-        for one in tuple(self._operations):
-            if one.behaviour != keep:
-                age_s = self._now_s() - one.began_s
+        """Describe the oldest operation on `node` whose behaviour is not `keep`; "" if none."""
+        for operation in tuple(self._operations):
+            if operation.behaviour != keep:
+                age_s = self.now_s() - operation.began_s
                 minutes = round(age_s / 60)
                 age = f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"
                 return (
-                    f"{one.name or 'an operation'}, open for {age} on {node}, started at"
-                    f" {one.behaviour.version}"
+                    f"{operation.name or 'an operation'}, open for {age} on {node}, started at"
+                    f" {operation.behaviour.version}"
                 )
         return ""

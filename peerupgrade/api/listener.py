@@ -1,0 +1,104 @@
+"""The listening sockets of the HTTP interface.
+
+They are separate from the server so that a node can take its port at once, and load the server only
+when the first client connects. Until then, that client waits in the kernel's backlog.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from dataclasses import dataclass
+
+from peerupgrade.errors import ConfigError
+from peerupgrade.settings import is_wildcard, split_address
+
+_LACKS_FAMILY = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """The sockets that listen at one address; a host name can stand for several IP addresses."""
+
+    host: str
+    sockets: list[socket.socket]
+
+    def url(self, *, tls: bool) -> str:
+        """Return the base URL with the actual port. For a wildcard address, it uses loopback."""
+        port = self.sockets[0].getsockname()[1]
+        host = "127.0.0.1" if is_wildcard(self.host) else self.host
+        scheme = "https" if tls else "http"
+        return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+
+    async def wait_for_client(self) -> None:
+        """Wait until a client has connected, without accepting its connection."""
+        loop, has_client = asyncio.get_running_loop(), asyncio.Event()
+        for listening in self.sockets:
+            loop.add_reader(listening.fileno(), has_client.set)
+        try:
+            await has_client.wait()
+        finally:
+            for listening in self.sockets:
+                loop.remove_reader(listening.fileno())
+
+    def close(self) -> None:
+        """Close the sockets, unless a server has already done so."""
+        for listening in self.sockets:
+            listening.close()
+
+
+async def open_listener(listen: str) -> Listener:
+    """Listen at HOST:PORT. `::` includes IPv4, and means IPv4 alone on a machine without IPv6.
+
+    Raises:
+        ConfigError: The address cannot be used.
+    """
+    host, port = split_address(listen)
+    try:
+        if host == "::" and socket.has_dualstack_ipv6():
+            both = socket.create_server((host, port), family=socket.AF_INET6, dualstack_ipv6=True)
+            return Listener(host, [both])
+        return Listener(host, await _bind("0.0.0.0" if host == "::" else host, port))  # noqa: S104
+    except OSError as error:
+        raise _cannot_listen(listen, error) from error
+
+
+async def _bind(host: str, port: int) -> list[socket.socket]:
+    """Listen at every address of a host that this machine has; `localhost` may lack ::1."""
+    addresses = await asyncio.get_running_loop().getaddrinfo(
+        host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )
+    sockets: list[socket.socket] = []
+    errors: list[OSError] = []
+    for family, _, _, _, address in dict.fromkeys(addresses):
+        try:
+            sockets.append(socket.create_server(address, family=family))
+        except OSError as error:
+            errors.append(error)
+    serious = [error for error in errors if error.errno not in _LACKS_FAMILY]
+    if serious or not sockets:
+        Listener(host, sockets).close()
+        raise (serious or errors)[0]
+    return sockets
+
+
+async def check_listen(listen: str) -> None:
+    """Check that a server could listen at an address now.
+
+    Raises:
+        ConfigError: The address cannot be used.
+    """
+    (await open_listener(listen)).close()
+
+
+def _cannot_listen(listen: str, error: OSError) -> ConfigError:
+    if error.errno == errno.EADDRINUSE:
+        return ConfigError(
+            f"cannot listen on {listen}: the port is in use",
+            hint="stop the other program or choose another port; port 0 takes a free one",
+        )
+    return ConfigError(
+        f"cannot listen on {listen}: {error.strerror or error}",
+        hint="give an address of this machine and a port that this user may use",
+    )

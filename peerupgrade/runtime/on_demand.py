@@ -1,0 +1,87 @@
+"""Loads the code that only operators need: the HTTP server, the planner and the explanations.
+
+An embedded node starts with every process of its application, and most of these are never asked
+anything. So this code, with aiohttp, is imported when it is first used. The rules that a node needs
+as a member or as master are never loaded late, because by then an upgrade of the application may
+have replaced the files. For the same reason, nothing is loaded from the files of another release.
+
+This is the only module through which `Node` reaches that code. An import contract checks that.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import peerupgrade
+from peerupgrade.errors import UnavailableError
+
+if TYPE_CHECKING:
+    from peerupgrade.api.server import HttpServer
+    from peerupgrade.runtime.notifier import Notifier
+    from peerupgrade.runtime.operations import Operations
+
+
+def operations_class() -> type[Operations]:
+    """Return the class with the reports and commands for operators.
+
+    Raises:
+        UnavailableError: The installation has changed since this process started.
+    """
+    _load("peerupgrade.runtime.operations")
+    from peerupgrade.runtime.operations import Operations
+
+    return Operations
+
+
+def notifier_class() -> type[Notifier]:
+    """Return the class that sends notifications. It raises the same error as `operations_class`."""
+    _load("peerupgrade.runtime.notifier")
+    from peerupgrade.runtime.notifier import Notifier
+
+    return Notifier
+
+
+def server_class() -> type[HttpServer]:
+    """Return the HTTP server's class. It raises the same error as `operations_class`.
+
+    The modules that the server's handlers import are loaded as well. This takes a few tenths of a
+    second, so call it in a thread.
+    """
+    for name in ("runtime.operations", "runtime.doctor", "api.server", "api.metrics"):
+        _load(f"peerupgrade.{name}")
+    from peerupgrade.api.server import HttpServer
+
+    return HttpServer
+
+
+def _load(name: str) -> None:
+    if name in sys.modules:
+        return
+    hint = "restart the program, and ask another node until then"
+    if _is_replaced():
+        raise UnavailableError(
+            f"this process runs peerupgrade {peerupgrade.__version__}, but another release has been"
+            " installed since it started, so it cannot load the code that answers operators",
+            hint=hint,
+        )
+    try:
+        import_module(name)
+    except ImportError as error:
+        raise UnavailableError(
+            f"the code that answers operators cannot be loaded ({error}); the program's files may"
+            " have been removed or replaced since it started",
+            hint=hint,
+        ) from error
+
+
+def _is_replaced() -> bool:
+    """Return True if the package's files now belong to another release than the running one."""
+    path = Path(peerupgrade.__file__ or "")
+    try:
+        source = path.read_bytes() if path.suffix == ".py" else None
+    except OSError:  # a bundled program has no source files; the import shows whether it works
+        return False
+    return source is not None and f'"{peerupgrade.__version__}"'.encode() not in source
