@@ -291,10 +291,11 @@ class Node(OldNode):
         return GossipConfig(transport.address, tuple(await resolve(self.settings.join)))
 
     def expect_startup(self) -> None:
-        """Hold raises back from the next `start` until `startup_done`, as the integrations do.
+        """Keep the acting version from rising between the next `start` and `startup_done`.
 
         A release that fails in its own startup then cannot lock the previous one out. The node can
-        be used meanwhile. Its health checks must also pass before a raise.
+        be used meanwhile. Its health checks must also pass before a raise. The integrations call
+        this method for you.
         """
         self._expects_startup = True
 
@@ -480,9 +481,9 @@ class Node(OldNode):
         its last answer.
 
         Args:
-            version: the release that introduced it.
-            provisional: whether it leaves nothing behind, so that it may also be used during the
-                probation of a rollout, and taken back.
+            version: The release that introduced the new behaviour.
+            provisional: Whether the behaviour stores nothing. It is then also active during the
+                probation of a rollout, from which the cluster can still return.
             fallback: The answer of an ephemeral node that has started while the store is down, and
                 does not know the acting version yet.
 
@@ -553,7 +554,7 @@ class Node(OldNode):
         of the same operation, and has its version.
 
         Args:
-            name: of the operation, for operators, if it lasts so long that it delays an upgrade.
+            name: The name that `peerupgrade why` shows if the operation delays an upgrade.
 
         Yields:
             The version; "" if an ephemeral node serves without knowing it yet.
@@ -839,7 +840,7 @@ class Node(OldNode):
 
         Args:
             step: name of the step.
-            is_done: tells whether a step was completed that the end of this process interrupted.
+            is_done: called if the process has ended during the step, to tell whether it was done.
                 True: continue with the next step. False: run it again. None: an operator decides.
                 Default: `install` is done if the version is installed, `restart` if this process
                 has started since, and `verify` runs again.
@@ -857,8 +858,8 @@ class Node(OldNode):
     def on_refused_password(self, read_store: Callable[[], str]) -> Callable[[], str]:
         """Decorator: call `read_store()` for the URL of the store when it refuses the password.
 
-        So passwords can change, and tokens expire, while the program runs. Register it before the
-        node starts.
+        This lets you change the password, or use tokens that expire, while the program runs.
+        Register the function before the node starts.
 
         Raises:
             ConfigError: it is not a function.
