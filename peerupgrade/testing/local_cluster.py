@@ -25,6 +25,8 @@ from peerupgrade.testing.memory import (
     MemoryStore,
     Server,
 )
+from peerupgrade.testing.standstill import PATIENCE_S, Standstill
+from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
 # The program of one release: it registers callbacks and collections on a node that has not started.
 Release: TypeAlias = Callable[[Node], Any]
@@ -46,6 +48,8 @@ class Cluster:
         programs: What the release of each running node has returned, by the node's name.
         disks: The disk of each node that has ever run, by the node's name.
         store: The store, which can be restarted, wiped and switched off.
+        patience_s: Real seconds after which a test fails that waits in virtual time for something
+            that cannot happen. None lets it wait for ever.
     """
 
     def __init__(self, seed: int = 0, store: Server | None = None) -> None:
@@ -56,6 +60,9 @@ class Cluster:
         self.disks: dict[str, MemoryDisk] = {}
         self._connections: dict[str, MemoryConnection] = {}
         self._started: dict[str, tuple[Release | None, dict[str, Any]]] = {}
+        self.patience_s: float | None = PATIENCE_S
+        in_memory = self.store if isinstance(self.store, MemoryCluster) else None
+        self._standstill = in_memory and Standstill(in_memory, self.nodes)
 
     # --- nodes ------------------------------------------------------------------------------------
 
@@ -166,6 +173,9 @@ class Cluster:
         self, settings: Settings, _read_store: Callable[[], str] | None = None
     ) -> AsyncIterator[tuple[Ports, Sequence[RedisLink]]]:
         """Connect a node that a program makes itself: `Node(settings, connect=cluster.connect)`."""
+        loop = asyncio.get_running_loop()
+        if isinstance(loop, VirtualTimeLoop) and self._standstill is not None:
+            loop.watch(self._check_standstill)
         connection = self._connections[settings.name] = MemoryConnection(self.store)
         yield (
             Ports(
@@ -179,6 +189,11 @@ class Cluster:
             ),
             (),
         )
+
+    def _check_standstill(self) -> None:
+        loop = asyncio.get_running_loop()
+        if self._standstill and self.patience_s is not None and isinstance(loop, VirtualTimeLoop):
+            self._standstill.check(loop, self.patience_s)
 
 
 def store_clock_ms() -> int:

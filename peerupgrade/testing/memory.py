@@ -27,10 +27,11 @@ from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Failed, Reply
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.partitions import Place
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import UnavailableError
 from peerupgrade.reference_model.store import execute
 from peerupgrade.reference_model.store.lock import execute_lock
-from peerupgrade.reference_model.store.state import LockState, StoreState
+from peerupgrade.reference_model.store.state import LockState, StoreState, snapshot
 
 Receive: TypeAlias = Callable[[Broadcast], None]
 
@@ -54,6 +55,10 @@ class MemoryCluster:
         self._locks: dict[int, LockState] = {}
         self._partitions: dict[Place, StoreState] = {}
         self._subscribers: list[tuple[Receive, bool]] = []
+
+    def snapshot(self) -> Snapshot:
+        """Return what the store holds now, also while it is down."""
+        return snapshot(self.state, self._now_ms(), self.identity)
 
     def store(self) -> MemoryStore:
         """Connect to the store."""

@@ -11,6 +11,7 @@ from functools import partial
 from random import Random
 from typing import Any, TypeAlias
 
+from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.errors import (
     ConflictError,
     RefusedError,
@@ -21,6 +22,7 @@ from peerupgrade.errors import (
 from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
 from peerupgrade.testing.local_cluster import Cluster
+from peerupgrade.testing.standstill import StandstillError
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
 # A release registers its callbacks and collections on a node and returns the program.
@@ -110,7 +112,11 @@ def rolling(  # noqa: PLR0913 - all are keywords
                     drawn = _draw(Random(seed), nodes, moves, downgrades)
                     make = partial(make_cluster, seed)
                     play = partial(_run, operation, (old, new), tuple(changes), nodes, make)
-                    error = play(drawn)
+                    try:
+                        error = play(drawn)
+                    except StandstillError as standstill:  # each replay would take as long again
+                        standstill.add_note(f"To repeat it: first_seed={seed}, seeds=1")
+                        raise
                     if error is not None:
                         raise _shortest_error(play, drawn, error, seed)
 
@@ -196,9 +202,14 @@ class _Upgrade:
             if waited_s > _END_S:
                 steps = self.cluster.store.state.steps.values()
                 failures = "; ".join(step.failure for step in steps if step.failure)
-                raise TimeoutError(f"the upgrade does not end: {failures or 'see the log'}")
+                raise TimeoutError(f"the upgrade does not end: {failures or self._blockers()}")
             await self.cluster.advance(seconds=_POLL_S)
             waited_s += _POLL_S
+
+    def _blockers(self) -> str:
+        state = self.cluster.store.snapshot()
+        found = find_blockers(state, state.now_ms)
+        return "; ".join(one.evidence for one in found) or "see the log"
 
     async def _do(self, move: _Move) -> None:
         name, installed = move.node, self._installed[move.node]

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Callable
+from math import inf
 from typing import Any
 
 _IO_S = 0.001  # real time that sockets and threads get before the clock jumps
+_LONG_S = 60.0  # nodes have no regular timers that take this long
 _OWN_FILES = 1  # by which threads wake the loop
 
 
@@ -17,10 +19,12 @@ class JumpingSelector(selectors.DefaultSelector):
     Attributes:
         now_s: the loop's clock.
         threads: calls that run in threads; the clock stands still until they end.
+        before_jump: are called before the clock jumps; what they raise ends the loop.
     """
 
     now_s = 0.0
     threads = 0
+    before_jump: tuple[Callable[[], None], ...] = ()
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Return what is ready; if nothing is, jump to the next timer."""
@@ -39,6 +43,8 @@ class JumpingSelector(selectors.DefaultSelector):
         """Let time pass in which nothing happens; None: nothing ever will."""
         if timeout_s is None:
             raise RuntimeError("the test waits for something that can never happen")
+        for check in self.before_jump:
+            check()
         self.now_s += timeout_s
 
 
@@ -49,11 +55,48 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     Args:
         selector: its clock. Default: one of its own.
+
+    Attributes:
+        main: The task for which the loop runs, such as a test.
+        last_long_timer_s: When the last timer of a minute or longer was set.
     """
 
     def __init__(self, selector: JumpingSelector | None = None) -> None:
         self._jumping = selector or JumpingSelector()
+        self.main: asyncio.Task[Any] | None = None
+        self.last_long_timer_s = 0.0
+        self._long_timers: list[tuple[float, asyncio.TimerHandle]] = []  # with when they were set
         super().__init__(self._jumping)
+
+    def run_until_complete(self, future: Any) -> Any:
+        """Run the loop until a coroutine or future is done, and note it as `main`."""
+        awaited = asyncio.ensure_future(future, loop=self)
+        self.main = awaited if isinstance(awaited, asyncio.Task) else None
+        return super().run_until_complete(awaited)
+
+    def call_at(  # type: ignore[override]
+        self, when: float, callback: Callable[..., object], *args: Any, context: Any = None
+    ) -> asyncio.TimerHandle:
+        """Set a timer, and remember it if it is a long one."""
+        timer, now_s = super().call_at(when, callback, *args, context=context), self.time()
+        if when >= now_s + _LONG_S:
+            self.last_long_timer_s = now_s
+            if len(self._long_timers).bit_count() == 1:  # seldom enough for many timers
+                self._long_timers = [one for one in self._long_timers if self._is_pending(one[1])]
+            self._long_timers.append((now_s, timer))
+        return timer
+
+    def has_long_timer(self, *, set_before_s: float) -> bool:
+        """True if a timer of a minute or longer that was set before this time has yet to fire."""
+        return any(at_s < set_before_s and self._is_pending(one) for at_s, one in self._long_timers)
+
+    def _is_pending(self, timer: asyncio.TimerHandle) -> bool:
+        return not timer.cancelled() and self.time() < timer.when() < inf
+
+    def watch(self, check: Callable[[], None]) -> None:
+        """Call `check` before each jump of the clock. An error from it ends the run of the loop."""
+        if check not in self._jumping.before_jump:
+            self._jumping.before_jump += (check,)
 
     def time(self) -> float:
         """Return the virtual time in seconds, from 0 on."""

@@ -25,7 +25,7 @@ async def test_all_switch_when_the_last_node_is_upgraded(cluster):
 
 async def test_the_tests_of_the_guide_pass(cluster):
     tests = load("test_notes")
-    await tests.test_old_nodes_keep_working(cluster)
+    await tests.test_an_upgrade_from_start_to_end(cluster)
     await asyncio.to_thread(tests.test_notes_survive_an_upgrade)
 
 

@@ -1,0 +1,136 @@
+"""Ends a test that waits for something that cannot happen.
+
+Theory of operation: nodes send heartbeats for ever, so in virtual time a test that waits in vain
+never runs out of timers. Virtual time alone is no limit, because a test may rightly wait for a bake
+time of a month. So the test fails only if all of this holds:
+
+- For ten real seconds and six virtual hours, nothing in the store has changed.
+- No `sleep` or timeout is still running that began in the first half of that time.
+- Nothing has begun to sleep for a minute or longer, as a test does that steps through a year. If
+  the test waits for a node, such sleeps are only the routine of its program, and do not count.
+- The cluster itself does not wait for a time, such as the end of a bake time or of a freeze.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Iterator, Mapping
+from time import monotonic  # bound now, because tests may replace the clocks of that module
+from types import FrameType
+from typing import Any
+
+from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.reasons import cluster_reasons, rollout_reasons
+from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.reference_model.store.state import StoreState
+from peerupgrade.runtime import conditions
+from peerupgrade.runtime.node import Node
+from peerupgrade.testing.memory import MemoryCluster
+from peerupgrade.testing.virtual_time import VirtualTimeLoop
+
+PATIENCE_S = 10.0
+_VIRTUAL_S = 6 * 3600.0
+_LOOK_S = 600.0  # virtual time between two looks at the store
+_END_BY_TIME = (
+    cluster_reasons.frozen.code,
+    rollout_reasons.baking.code,
+    rollout_reasons.in_stage.code,
+    rollout_reasons.on_probation.code,
+    rollout_reasons.soaking.code,
+    rollout_reasons.window_closed.code,
+)
+
+
+class StandstillError(AssertionError):
+    """A test waits, and nothing can end its wait."""
+
+
+class Standstill:
+    """Watches one cluster."""
+
+    def __init__(self, store: MemoryCluster, nodes: Mapping[str, Node]) -> None:
+        self._store, self._nodes = store, nodes
+        self._seen: object = None
+        self._since_s = self._since_real_s = self._look_at_s = 0.0
+
+    def check(self, loop: VirtualTimeLoop, patience_s: float) -> None:
+        """Look at the cluster before the clock jumps; `patience_s` is in real time.
+
+        Raises:
+            StandstillError: The test waits in vain.
+        """
+        now_s = loop.time()
+        if now_s < self._look_at_s or loop.main is None:
+            return
+        self._look_at_s = now_s + _LOOK_S
+        frames = list(_awaiting(loop.main))
+        waits_for_node = any(one.f_globals is vars(conditions) for one in frames)
+        slept_s = None if waits_for_node else loop.last_long_timer_s
+        seen = (loop.main, slept_s, _progress(self._store.state))
+        if seen != self._seen:
+            self._seen, self._since_s, self._since_real_s = seen, now_s, monotonic()
+            return
+        passed_s = now_s - self._since_s
+        if passed_s < _VIRTUAL_S or monotonic() - self._since_real_s < patience_s:
+            return
+        if loop.has_long_timer(set_before_s=now_s - passed_s / 2):
+            return
+        state = self._store.snapshot()
+        blockers = find_blockers(state, state.now_ms)
+        if not _waits_for_time(state, blockers):
+            self._seen = None  # the nodes can still be stopped afterwards
+            raise StandstillError("\n".join(self._report(passed_s, blockers, frames)))
+
+    def _report(
+        self, passed_s: float, blockers: list[Blocker], frames: list[FrameType]
+    ) -> Iterator[str]:
+        record = self._store.state.record
+        yield (
+            "The test waits for something that cannot happen. Nothing has changed for"
+            f" {passed_s / 3600:.0f} hours of virtual time, and the cluster acts at"
+            f" {(record and record.acting) or 'no version yet'}."
+        )
+        yield from (f"- {one.evidence}. To do: {one.remedy}" for one in blockers)
+        if self._store.down:
+            yield "- The store is down."
+        for name, node in self._nodes.items():
+            if failure := node.status().store_failure:
+                yield f"- {name} cannot use the store: {failure}"
+        if not blockers:
+            yield "No upgrade is in progress. Check the version for which the test waits."
+        own = [one for one in frames if not _is_library(one)]
+        yield "The test waits here:"
+        stack = traceback.StackSummary.extract((one, one.f_lineno) for one in own)
+        yield "".join(stack.format()).rstrip()
+        yield "If the wait is meant to be that long, set `cluster.patience_s = None`."
+
+
+def _progress(state: StoreState) -> object:
+    """Return what changes with every step of an upgrade and every write, but not with a lease."""
+    stamps = [(one.last_stamp, len(one.records)) for one in state.collections.values()]
+    steps = [(one.checkpoint, one.done, one.finished) for one in state.steps.values()]
+    return state.record, state.members_revision, stamps, steps
+
+
+def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
+    record = state.record
+    if record is None:
+        return False
+    ends_ms = [state.quarantine_until_ms]
+    ends_ms += [record.bake.ends_at_ms] if record.bake is not None else []
+    ends_ms += [record.hold.until_ms] if record.hold is not None else []
+    return max(ends_ms) > state.now_ms or any(one.code in _END_BY_TIME for one in blockers)
+
+
+def _awaiting(task: asyncio.Task[Any]) -> Iterator[FrameType]:
+    """Yield the frames of a suspended task, outermost first. `get_stack` has only the first."""
+    awaited: Any = task.get_coro()
+    while (frame := getattr(awaited, "cr_frame", None)) is not None:
+        yield frame
+        awaited = awaited.cr_await
+
+
+def _is_library(frame: FrameType) -> bool:
+    return frame.f_globals.get("__name__", "").partition(".")[0] in ("asyncio", "peerupgrade")
