@@ -300,7 +300,7 @@ def _member(name: str, member: Member | None) -> members.Member:
         callback_failure=member.failure,
         health=_health(member),
         drained=is_drained(member) and not _is_draining(member),
-        policy="suspend" if member.lease_ms else "freeze",
+        policy="serve" if member.ephemeral else "suspend" if member.lease_ms else "freeze",
         lease_until_ms=member.lease_until_ms,
         release=member.release,
         address=member.address,

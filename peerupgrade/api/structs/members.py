@@ -40,7 +40,8 @@ class Member(Reachability, frozen=True, kw_only=True):
         callback_failure: why it could not switch to the acting version; else empty.
         drained: it takes no new work.
         has_slot: a rollout or a script may take it down now.
-        policy: `suspend` if it has a lease, or `freeze` (keeps operating without the store).
+        policy: What it does without the store: `freeze` (keeps operating), `suspend` (stops when
+            its lease ends), or `serve` (is ephemeral, and serves with its last known version).
         release: of peerupgrade.
     """
 

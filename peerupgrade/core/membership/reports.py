@@ -129,6 +129,7 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
         "release": config.release,
         "prepares": config.prepares,
         "bake_ms": config.bake_ms,
+        "ephemeral": config.ephemeral,
     }
 
 

@@ -85,6 +85,7 @@ class Admit(Struct, frozen=True):
     release: str = ""  # of peerupgrade
     prepares: bool = False  # whether it has a prepare step
     bake_ms: int = 0  # as for `Member`
+    ephemeral: bool = False
     health: Health | None = None  # so that no raise begins before its first report (R33)
 
 

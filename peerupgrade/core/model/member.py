@@ -87,6 +87,7 @@ class Member(Struct, frozen=True):
     release: str = ""  # of peerupgrade, for people
     prepares: bool = False  # whether it has a prepare step
     bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
+    ephemeral: Annotated[bool, levels.ANY] = False  # for people; no rule of the store reads it
     number: int = 0  # of its latest request; older ones that arrive late are refused
     verification: int = 0  # id of the quarantine in which it last attached
     joined_at_ms: int = 0

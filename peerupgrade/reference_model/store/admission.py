@@ -153,6 +153,7 @@ def _admitted_member(
         release=request.release,
         prepares=request.prepares,
         bake_ms=request.bake_ms,
+        ephemeral=request.ephemeral,
         joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
         changed_at_ms=tx.now_ms,
         health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,

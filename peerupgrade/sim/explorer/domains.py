@@ -124,7 +124,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Commit.kind, MasterHeartbeat.ttl_ms, Failed.reason, Failed.hint,
         NodeConfig.scheme, Membership.failure, Membership.contracted, Persistence.failures,
         Master._awaited, Master._since_ms, Member.bake_ms, Admit.bake_ms,
-        NodeConfig.bake_ms, NodeConfig.linger_ms,
+        NodeConfig.bake_ms, NodeConfig.linger_ms, Member.ephemeral, Admit.ephemeral,
     ),
     # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
     # that never differ, shared data and slots (there are none), and what the fingerprint adds in

@@ -108,6 +108,7 @@ replace_member(known, {
   release = request.release,
   prepares = request.prepares,
   bake_ms = request.bake_ms,
+  ephemeral = request.ephemeral,
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),
