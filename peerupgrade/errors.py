@@ -14,6 +14,7 @@ from typing import ClassVar, Self
 
 from peerupgrade.wording.described import Described
 from peerupgrade.wording.secrecy import masked
+from peerupgrade.wording.sentences import with_detail
 
 
 class ExitCode(IntEnum):
@@ -59,8 +60,7 @@ class PeerUpgradeError(Exception):
         return masked(super().__str__())
 
     def __str__(self) -> str:
-        message = self.message
-        return f"{message}: {self.hint}" if self.hint else message
+        return with_detail(self.message, self.hint)
 
 
 class ConfigError(PeerUpgradeError):

@@ -7,7 +7,7 @@ environment and from options: see `peerupgrade.agent.config.configuration`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from ipaddress import ip_address
@@ -20,6 +20,7 @@ from peerupgrade.core.model import levels
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.declarations import PATH, Count, Seconds, about, check_all, declarations
+from peerupgrade.reading.missing import check_none_missing
 
 _log = logging.getLogger("peerupgrade")
 
@@ -340,7 +341,8 @@ class Settings:
         check_all(self, DECLARED)
         if self.ephemeral or self.observer:
             self._make_ephemeral()
-        if self.name or not self.ephemeral:
+        check_none_missing(list(self._missing()))
+        if self.name:
             check_name("name", self.name)
         check_name("cluster", self.cluster)
         self._check_versions()
@@ -361,12 +363,6 @@ class Settings:
             )
         if self.listen:
             host, _ = split_address(self.listen)
-            if not self.token and not is_loopback(host):
-                raise ConfigError(
-                    f"listen is {self.listen}, which other machines can reach, but there is no"
-                    " token",
-                    hint="set PEERUPGRADE_TOKEN, or listen on 127.0.0.1",
-                )
             if not (self.certificate or self.insecure_http or is_loopback(host)):
                 _warn(
                     f"listen is {self.listen}, which other machines can reach, but there is no"
@@ -374,10 +370,6 @@ class Settings:
                     " certificate_key, or insecure_http if a proxy or the network encrypts the"
                     " connection"
                 )
-        if bool(self.certificate) != bool(self.certificate_key):
-            raise ConfigError(
-                "certificate and certificate_key belong together", hint="give both, or none"
-            )
         self._check_gossip()
         texts = [self.zone, self.build, *self.labels, *self.labels.values()]
         if any(text != text.encode(errors="replace").decode() for text in texts):
@@ -393,6 +385,38 @@ class Settings:
         """The labels that other nodes see. The build is one of them."""
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
 
+    def _missing(self) -> Iterator[ConfigError]:
+        """Yield an error for each setting that is needed, also because of others, and not given."""
+        if not (self.name or self.ephemeral):
+            yield ConfigError("the node has no name", hint='give name="n1"')
+        if not (self.installed or self.has_changes):
+            yield ConfigError(
+                "the node has no version", hint='give installed="1.0", or a list of changes'
+            )
+        if self.listen and not self.token and not is_loopback(split_address(self.listen)[0]):
+            yield ConfigError(
+                f"listen is {self.listen}, which other machines can reach, but there is no token",
+                hint="set PEERUPGRADE_TOKEN, or listen on 127.0.0.1",
+            )
+        if bool(self.certificate) != bool(self.certificate_key):
+            yield ConfigError(
+                "certificate and certificate_key belong together", hint="give both, or none"
+            )
+        if not self.gossip:
+            return
+        host, _ = split_address(self.gossip)
+        if not self.keyring and not is_loopback(host):
+            yield ConfigError(
+                f"gossip is {self.gossip}, which other machines can reach, but there is no keyring",
+                hint="create one with `peerupgrade keyring add --new --keyring FILE` and give it"
+                " as keyring, or gossip on 127.0.0.1",
+            )
+        if not self.advertise and is_wildcard(host):
+            yield ConfigError(
+                f"gossip is {self.gossip}, which other nodes cannot use as an address",
+                hint="give advertise, the address at which they reach this node",
+            )
+
     def _check_versions(self) -> None:
         if self.has_changes:
             object.__setattr__(self, "changes", tuple(self.changes))
@@ -401,10 +425,6 @@ class Settings:
                     "changes are given together with version_scheme or version_list",
                     hint="remove those two: the changes are the list of versions",
                 )
-        elif not self.installed:
-            raise ConfigError(
-                "the node has no version", hint='give installed="1.0", or a list of changes'
-            )
         elif (self.version_scheme == "list") != bool(self.version_list):
             raise ConfigError(
                 f"version_scheme is {self.version_scheme}, but version_list is"
@@ -440,20 +460,8 @@ class Settings:
                         hint=f"give gossip HOST:PORT, or remove {what}",
                     )
             return
-        host, _ = split_address(self.gossip)
-        if not self.keyring and not is_loopback(host):
-            raise ConfigError(
-                f"gossip is {self.gossip}, which other machines can reach, but there is no keyring",
-                hint="create one with `peerupgrade keyring add --new --keyring FILE` and give it"
-                " as keyring, or gossip on 127.0.0.1",
-            )
         if self.advertise:
             split_address(self.advertise)
-        elif is_wildcard(host):
-            raise ConfigError(
-                f"gossip is {self.gossip}, which other nodes cannot use as an address",
-                hint="give advertise: the address at which they reach this node",
-            )
         for entry in self.join:
             _, port = split_address(entry)
             if not port:

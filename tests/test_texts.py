@@ -185,8 +185,8 @@ async def test_a_file_is_read_however_it_was_saved(tmp_path, monkeypatch, kind, 
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (b"a\nb\xfc\n", "x: line 2 is not UTF-8: save it as UTF-8"),
-        ("a\nb".encode("utf-16-le"), "x: line 1 is not text: save it as UTF-8"),
+        (b"a\nb\xfc\n", "x: line 2 is not UTF-8; save it as UTF-8"),
+        ("a\nb".encode("utf-16-le"), "x: line 1 is not text; save it as UTF-8"),
     ],
 )
 def test_what_is_no_text_is_named_with_its_line(tmp_path, monkeypatch, data, message):

@@ -66,7 +66,10 @@ class KeyringFile:
             _log.error("keeping the previous gossip keys: %s", error)
             return None
         _log.info(
-            "%s: loaded %d keys, %s encrypts", self.path, len(keyring.keys), keyring.sealing.name
+            "The keyring %s was read. Keys in it: %d. The key %s encrypts.",
+            self.path,
+            len(keyring.keys),
+            keyring.sealing.name,
         )
         return keyring
 

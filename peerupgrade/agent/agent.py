@@ -113,6 +113,7 @@ def _read_agent(
     configuration = read_configuration(options, file)
     name_node(configuration.node.get("name", ""), configuration.value("cluster"))
     steps = load_steps(configuration.agent.steps)
+    configuration.check_complete(steps_read_version=version_reader(steps) is not None)
 
     async def versions_of(now: Configuration) -> tuple[str, str]:
         text = await read_installed(now, version_reader(steps))
@@ -291,7 +292,7 @@ class Agent:
                 os.close(self._handover.store_fd)  # the node uses the store now
             self.has_started = True
             if url:
-                log.info("%s: %s", self._node.settings.name, url)
+                log.info("%s: The HTTP interface listens at %s", self._node.settings.name, url)
             self._report_to_service_manager(stack)
             if self._program is not None:
                 self._program.start(self._node, url)
@@ -308,7 +309,7 @@ class Agent:
                 stack.pop_all()
                 await self._hand_over(url)
             self._service_manager.notify(STOPPING="1", STATUS="stopping")
-        log.info("%s: stopped", self._node.settings.name)
+        log.info("%s: The agent has stopped.", self._node.settings.name)
         return ExitCode.OK
 
     async def _stop_node(self) -> None:
@@ -477,7 +478,11 @@ class Agent:
         except PeerUpgradeError as error:
             log.error("keeping the previous settings: %s", error)  # noqa: TRY400
             return
-        log.info("%s: version %s is installed", self.settings.name, installed)
+        log.info(
+            "%s: The settings were read again, and version %s is installed.",
+            self.settings.name,
+            installed,
+        )
         for sentence in describe(changed):
             log.warning("%s: %s", self.settings.name, sentence)
 
@@ -502,7 +507,10 @@ class Agent:
         signals_fd = await signals.hold_signals(stops=self._next_releases_stops)
         host, _ = split_address(self.settings.listen) if url else ("", 0)
         listen = f"{host}:{urlsplit(url).port}" if url else ""
-        log.info("%s: the installed release of peerupgrade continues", self.settings.name)
+        log.info(
+            "%s: The agent is replaced, and the installed release of peerupgrade continues.",
+            self.settings.name,
+        )
         store_fd = hold_embedded_store(self.settings)
         until_s = await self._node.disconnect()
         program = None if self._program is None else self._program.hand_over(until_s)

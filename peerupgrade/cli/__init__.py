@@ -11,6 +11,7 @@ import os
 import re
 import sys
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.stdout import buffer_stdout
@@ -31,6 +32,9 @@ installed anywhere, and switch to the new one once the last node has it.
 
 # What people type on a bad day.
 _MEANT = {
+    "clean": "start-over",
+    "log": "upgrade logs",
+    "reset": "start-over",
     "upgrade cancel": "upgrade abort",
     "upgrade revert": "upgrade abort --rollback",
     "upgrade rollback": "upgrade abort --rollback",
@@ -65,13 +69,15 @@ def main(argv: Sequence[str] | None = None) -> int:
     for warning in filter(None, (deprecation(words), *option_warnings(words))):
         print(f"peerupgrade: {warning}", file=sys.stderr)
     try:
+        _check_version_option(words)
         result = _app()(_with_one_skip(words), exit_on_error=False, print_error=False)
         if sys.stdout is not None:
             sys.stdout.flush()
     except CycloptsError as error:
         command = " ".join(error.command_chain or ())
-        hint = f"peerupgrade {command} --help".replace("  ", " ")
-        return _report_error(ConfigError(_message(error), hint=hint))
+        text = _message(error)
+        text += "" if text.endswith(("?", "...")) else "."
+        return _report_error(ConfigError(f"{text} See: peerupgrade {command} --help"))
     except PeerUpgradeError as error:
         return _report_error(error)
     except KeyboardInterrupt:
@@ -87,6 +93,26 @@ def main(argv: Sequence[str] | None = None) -> int:
     except Exception as error:  # noqa: BLE001 - the last resort: one line instead of a traceback
         return _report_bug(error)
     return int(result) if isinstance(result, int) else ExitCode.OK
+
+
+def _check_version_option(words: Sequence[str]) -> None:
+    """Refuse `--version 1.0` after a command, for which the library prints our own version.
+
+    Raises:
+        ConfigError: The hint says how the command takes a version.
+    """
+    words = list(takewhile(lambda word: word != "--", words))
+    if "--help" in words or "-h" in words:
+        return
+    for at, word in enumerate(words[1:], 1):
+        option, equals, version = word.partition("=")
+        version = version if equals else "".join(words[at + 1 : at + 2])
+        if option == "--version" and version and not version.startswith("-"):
+            command = " ".join(takewhile(lambda word: not word.startswith("-"), words))
+            hint = f"if the command takes a version, give it without an option: {command} {version}"
+            if command == "node":
+                hint = f"give the release of your program as --installed {version}"
+            raise ConfigError("--version only prints the version of peerupgrade itself", hint=hint)
 
 
 def _with_one_skip(words: Sequence[str]) -> list[str]:
@@ -141,12 +167,14 @@ def _message(error: CycloptsError) -> str:
     from cyclopts import CoercionError, UnknownCommandError
     from cyclopts.exceptions import UnusedCliTokensError
 
+    from peerupgrade.cli.commands import ending_with
+
     if isinstance(error, UnusedCliTokensError) and error.unused_tokens:
         return f"too many arguments: {' '.join(error.unused_tokens)}"
     if isinstance(error, UnknownCommandError) and error.unused_tokens:
         words = " ".join((*(error.command_chain or ()), error.unused_tokens[0]))
-        if words in _MEANT:
-            return f'there is no command "{words}": did you mean {_MEANT[words]}?'
+        if meant := _MEANT.get(words) or ", or ".join(ending_with(error.unused_tokens[0])):
+            return f'there is no command "{words}": did you mean {meant}?'
     if isinstance(error, CoercionError) and error.target_type is float and error.token is not None:
         return f"{error.token.keyword} is {error.token.value!r}, not a number"
     text = " ".join(str(error).split())
@@ -195,7 +223,7 @@ def _report_bug(error: Exception) -> int:
         sys.excepthook(type(error), error, error.__traceback__)
     text = masked(" ".join(f"{type(error).__name__}: {error}".split()))
     print(
-        f"peerupgrade: internal error, please report this bug: {text}:"
+        f"peerupgrade: internal error, please report this bug: {text};"
         " PEERUPGRADE_DEBUG=1 shows the traceback",
         file=sys.stderr,
     )

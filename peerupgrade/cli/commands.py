@@ -74,6 +74,12 @@ def deprecation(words: Sequence[str]) -> str:
     return ""
 
 
+def ending_with(word: str) -> list[str]:
+    """Return the commands that end with a word, such as `upgrade logs` for `logs`."""
+    every = (command for commands in GROUPS.values() for command in commands)
+    return [one.words for one in every if one.words.split()[-1] == word and not one.deprecated]
+
+
 def add_commands(app: App) -> None:
     """Register every command, in this order, those of a noun below it."""
     places = count()

@@ -51,10 +51,10 @@ def state_directory(settings: Settings) -> Path:
         return Path("/nonexistent")
     if settings.state_dir:
         return Path(settings.state_dir)
-    return _cluster_directory(settings) / settings.name
+    return cluster_directory(settings.cluster) / settings.name
 
 
-def _cluster_directory(settings: Settings) -> Path:
+def cluster_directory(cluster: str) -> Path:
     """Directory for all nodes of the cluster that this user runs on this machine."""
     try:
         base = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
@@ -62,7 +62,7 @@ def _cluster_directory(settings: Settings) -> Path:
         raise ConfigError(
             "this user has no home directory for the persisted state", hint="give a state_dir"
         ) from error
-    return Path(base).absolute() / "peerupgrade" / settings.cluster
+    return Path(base).absolute() / "peerupgrade" / cluster
 
 
 def _embedded_directory(settings: Settings) -> Path:
@@ -70,7 +70,7 @@ def _embedded_directory(settings: Settings) -> Path:
     if settings.state_dir:
         return Path(settings.state_dir).absolute() / "store"
     own = own_store(state_directory(settings))
-    return own or _cluster_directory(settings) / _SHARED_STORE
+    return own or cluster_directory(settings.cluster) / _SHARED_STORE
 
 
 def place_of(store: str) -> str:
@@ -100,7 +100,7 @@ def _is_new_cluster(settings: Settings) -> bool:
         return False
     if settings.state_dir:
         return not has_persisted_state(Path(settings.state_dir))
-    return not any(map(has_persisted_state, _cluster_directory(settings).glob("*")))
+    return not any(map(has_persisted_state, cluster_directory(settings.cluster).glob("*")))
 
 
 def hold_embedded_store(settings: Settings) -> int:
@@ -123,7 +123,7 @@ async def _embedded_store(settings: Settings) -> AsyncIterator[str]:
 
     directory = _embedded_directory(settings)
     if directory.name != _SHARED_STORE:
-        _log.info("%s: no store is given, so it starts a server of its own", settings.name)
+        _log.info("%s: No store is given, so this node starts one of its own.", settings.name)
         server = EmbeddedServer(directory)
         async with server, keep_running(directory, server.ensure_running):
             yield server.url

@@ -26,6 +26,7 @@ from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.ports import Store
 from peerupgrade.runtime.failing_commands import read_failing_commands
 from peerupgrade.runtime.receivers import read_refusals
+from peerupgrade.wording.sentences import counted
 
 _SKEW_S_MAX = 5.0
 _PARTITIONS_ASKED = 64  # evenly spaced, so that every primary has one of them
@@ -84,7 +85,7 @@ async def _check_notifications(store: Store) -> list[Finding]:
     failed = await read_refusals(store)
     if not failed:
         return []
-    text = f"{len(failed)} notifications were not accepted: {failed[-1]}"
+    text = f"{counted(len(failed), 'notification')} could not be sent: {failed[-1]}"
     hint = "correct the receiver, then test it: peerupgrade notify; they are repeated for a day"
     return [Finding("warning", "notifications", text, hint)]
 

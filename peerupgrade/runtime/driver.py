@@ -174,7 +174,10 @@ class Driver:
         """Stop the node because of an error."""
         self.failure = error
         if not isinstance(error, PeerUpgradeError):
-            log.critical("internal error, the node stops", exc_info=error)
+            log.critical(
+                "The node stops because of an internal error. Please report this bug.",
+                exc_info=error,
+            )
         self.stopped.set()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -233,7 +236,7 @@ class Driver:
         if isinstance(reply, Failed):
             if reply.refused and reply != self.store_refusal:
                 self.store_refusal = reply
-                log.warning("the store refuses writes: %s", reply)
+                log.warning("The store refuses writes: %s", reply)
         elif not isinstance(request, ReadRecord | ReadSnapshot):
             self.store_refusal = None
 
@@ -242,7 +245,7 @@ class Driver:
         try:
             reply = await self._ports.locks[call.server].call(call.request)
         except PeerUpgradeError as error:
-            log.warning("lock server %d: %s", call.server, error)
+            log.warning("Lock server %d cannot vote for a master: %s", call.server, error)
             reply = LockReply(granted=False, answered=False)
         self._measured.lock[str(call.server)].add(self._ports.clock.now_s() - asked_s)
         self.feed(LockReplied(call.server, call.round, reply))

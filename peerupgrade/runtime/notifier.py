@@ -112,7 +112,10 @@ class Notifier:
         """Call the callback again for what has failed."""
         for notification in failed_notifications(self._notified):
             if now_ms > notification.at_ms + _GIVEN_UP_MS:
-                log.error("giving up on the notification %r", notification.text)
+                log.error(
+                    "The notification %r is dropped, because it could not be sent for a day.",
+                    notification.text,
+                )
             elif not self._is_master() or await self._failure(notification):
                 continue
             await self._note(dict.fromkeys(failure_note(notification), ""))

@@ -43,6 +43,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons import cluster_reasons, node_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.member_reasons import suspended
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.data.rehearsal import rehearse
@@ -229,6 +230,9 @@ class Operations:
             found = find_blockers(snapshot, now_ms, unreachable)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
                 found = [one for one in found if one.code is not cluster_reasons.forming.code]
+            is_forming = any(one.code is cluster_reasons.forming.code for one in found)
+            if is_forming and self.core.membership.rule == Rule.FORMING:  # the same cause
+                blockers = [one for one in blockers if one.code is not suspended.code]
             if gossip is not None:
                 found = with_unreachable_members(found, snapshot, gossip, now_ms)
             blockers = merge_blockers(

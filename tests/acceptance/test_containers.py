@@ -157,7 +157,7 @@ async def test_a_later_rollback_says_why_it_is_unsafe(platform):
     assert (await (await platform.start(NEW)).ask("/note"))[0] == 200
     old = await platform.run(OLD)
     assert not await old.has_started()
-    assert "unsafe: 1 records of 'notes' are in the format of cents" in old.log.read_text()
+    assert "unsafe: 1 record of 'notes' is in the format of cents" in old.log.read_text()
 
 
 async def test_the_acting_version_outlives_all_containers_and_a_wipe(platform):

@@ -115,7 +115,7 @@ async def test_a_version_below_the_acting_one(node, store, tmp_path):
             PEERUPGRADE_STORE=store.url,
         )
     assert code == ExitCode.REFUSED
-    assert "installed 1.4, the cluster acts at 2.0: install 2.0 or newer" in said
+    assert "installed 1.4, the cluster acts at 2.0; install 2.0 or newer" in said
 
 
 @pytest.mark.asyncio

@@ -72,7 +72,7 @@ async def test_gossip_reports_every_change_of_a_member(agents):
         assert dead["registered"] is True  # gossip shows, and removes nobody
     _, why, _ = await agents.ask("a", "why")
     older = next(one for one in why["blockers"] if one["subject"] == "c")
-    assert "gossip of a: failed by " in older["evidence"]
+    assert "; a has not heard from it for " in older["evidence"]
 
     agents.start("c")
     await eventually(lambda: admitted(after=first))

@@ -148,7 +148,9 @@ async def test_the_program_stops_before_the_agent_leaves(agents, number):
     assert agents.running["a"].wait(timeout=120) == ExitCode.OK
     assert told(agents, "a")[-1] == "1.0 told to end"
     log = (agents.directory / "a.log").read_text()
-    assert log.index("stopped: exited with status 0") < log.index("suspended taken out of service")
+    assert log.index("stopped. It exited with status 0") < log.index(
+        "suspended taken out of service"
+    )
 
 
 async def test_a_program_that_ignores_sigterm_is_killed(agents):

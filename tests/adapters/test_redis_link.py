@@ -188,10 +188,10 @@ class TestUrl:
             ("redis://a/1/2", "has too long a path"),
             ("redis://a/1?db=2", "names the database twice"),
             ("redis://a?db=", "has a database that is not a number"),
-            ("rediss://a?ssl_validate_ocsp=1", "cannot be applied: ssl_validate_ocsp: remove"),
+            ("rediss://a?ssl_validate_ocsp=1", "cannot be applied: ssl_validate_ocsp; remove"),
             ("rediss://a?ssl_cert_reqs=never", "has an unknown ssl_cert_reqs"),
             ("rediss://a?ssl_min_version=1.3", "has an unknown ssl_min_version"),
-            ("redis://a?ssl_certfile=x", "ssl_certfile: remove them, or write rediss"),
+            ("redis://a?ssl_certfile=x", "ssl_certfile; remove them, or write rediss"),
             ("redis://a?hidden=1", "has unknown options after '?'"),
             ("redis://a?db=1&db=2", "has unknown options after '?'"),
             ("unix://", "has no absolute path"),
@@ -391,7 +391,7 @@ class TestErrors:
             with pytest.raises(ConfigError) as caught:
                 await link.connect()
         assert str(caught.value) == (
-            f"cannot connect: {link.url} refused the user name or password: correct the password "
+            f"cannot connect: {link.url} refused the user name or password; correct the password "
             "in the URL ('redis://:password@host'), with %-escapes for / ? # @"
         )
         assert "hidden" not in str(caught.value)
@@ -422,7 +422,7 @@ class TestErrors:
         with pytest.raises(UnavailableError) as caught:
             await link_to(f"redis://:{PASSWORD}@127.0.0.1:{port}").connect()
         assert str(caught.value) == (
-            f"cannot connect: redis://:***@127.0.0.1:{port}/0 refused the connection: "
+            f"cannot connect: redis://:***@127.0.0.1:{port}/0 refused the connection; "
             "start the server there, or correct the address"
         )
 

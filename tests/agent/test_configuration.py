@@ -139,7 +139,7 @@ def test_the_settings_themselves_are_no_path(run, monkeypatch):
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ('zone = "a"\nzone = "b"', "(at end of document): this is given twice"),
+        ('zone = "a"\nzone = "b"', "(at end of document); this is given twice"),
         ('[labels]\na = "b"\n[labels]', "this is given twice: remove one of them"),
         ('[node]\nzone = "a"', "unknown key 'node': remove the line [node]"),
         ("zone: a", 'write name = "n1"'),
@@ -194,7 +194,7 @@ def test_settings_from_a_pipe_can_be_read_again(tmp_path):
 def test_an_empty_pipe_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr(texts, "_PIPE_S", 0.1)
     os.mkfifo(tmp_path / "settings")
-    with pytest.raises(ConfigError, match="it is a pipe with nothing in it: start the program"):
+    with pytest.raises(ConfigError, match="it is a pipe with nothing in it; start the program"):
         read_configuration({}, str(tmp_path / "settings"))
 
 
@@ -455,7 +455,7 @@ def test_a_url_without_a_password_is_not_warned_of(run, started):
     ("toml", "said"),
     [
         ('instaled = "1"', "unknown key 'instaled': did you mean 'installed'?"),
-        ("xyz = 1", "unknown key 'xyz': known keys: name, ephemeral"),
+        ("xyz = 1", "unknown key 'xyz'; known keys: name, ephemeral"),
         (
             'bootstrap_expect = "3"',
             "bootstrap_expect in peerupgrade.toml is '3': give a whole",
@@ -468,7 +468,7 @@ def test_a_url_without_a_password_is_not_warned_of(run, started):
         ("lease_s = nan", "lease_s in peerupgrade.toml is nan"),
         (
             "labels = {a = 1}",
-            "labels in peerupgrade.toml is {'a': 1}: give a table of",
+            "labels in peerupgrade.toml is {'a': 1}; give a table of",
         ),
         ('on_stop = "hide"', "on_stop in peerupgrade.toml is 'hide': give leave or stay"),
         ("name = ", "cannot read peerupgrade.toml"),

@@ -75,7 +75,7 @@ def test_what_an_interrupted_pip_has_left_does_not_count(tmp_path, stale):
     put_metadata(tmp_path, stale, complete=False)
     assert package_version("myapp[extra]", [str(tmp_path)]) == "2.0"
     put_metadata(tmp_path, "2.5")
-    with pytest.raises(ConfigError, match=r"2\.\d\.dist-info and .*2\.\d\.dist-info: install it"):
+    with pytest.raises(ConfigError, match=r"2\.\d\.dist-info and .*2\.\d\.dist-info; install it"):
         package_version("myapp", [str(tmp_path)])
 
 
@@ -96,7 +96,7 @@ def test_only_packages_of_the_present_python_count(tmp_path, how):
     ("text", "said"),
     [
         ("print('one')", "version 'one' is not valid pep440"),
-        ("print('1.0'); print('2.0')", "instead of a version: return the version alone"),
+        ("print('1.0'); print('2.0')", "instead of a version; return the version alone"),
         ("", "printed '': it must print the version"),
         (
             "import sys; print('app 2.0', file=sys.stderr)",

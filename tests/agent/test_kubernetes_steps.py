@@ -241,7 +241,7 @@ async def test_an_image_may_come_late(api, steps):
 
 async def test_the_denial_of_a_webhook_is_shown(api, steps):
     api.denial = 403, 'admission webhook "evictions.test" denied the request: not now'
-    with pytest.raises(ConfigError, match="denied the request: not now: remove the cause"):
+    with pytest.raises(ConfigError, match="denied the request: not now; remove the cause"):
         await steps.drain(context("drain", "1.0"))
 
 
@@ -276,7 +276,7 @@ async def test_an_api_server_that_fails_is_asked_again(api, steps):
     [
         ({"strategy": "RollingUpdate"}, r"set spec\.updateStrategy\.type to OnDelete"),
         ({"owner": "ReplicaSet"}, "does not belong to a StatefulSet"),
-        ({"errors": [403] * 100}, "as the test says: remove the cause"),
+        ({"errors": [403] * 100}, "as the test says; remove the cause"),
         ({"rules": []}, 'pods "myapp-0" is forbidden: .* it must name myapp-0'),
         ({"pods": {}}, 'pods "myapp-0" not found'),
     ],

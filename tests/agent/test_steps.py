@@ -55,7 +55,7 @@ def theirs(tmp_path, monkeypatch):
 
 
 def test_an_unknown_step_lists_the_known_ones(theirs):
-    with pytest.raises(ConfigError, match=r"no built-in steps 'pop': available: .*pip.*systemd"):
+    with pytest.raises(ConfigError, match=r"no built-in steps 'pop'; available: .*pip.*systemd"):
         load_steps(["pop"])
 
 
@@ -74,7 +74,7 @@ def test_a_plugin_that_cannot_be_loaded_names_its_source(theirs):
     ("words", "message"),
     [
         (["pip.package=x"], r"'pip' need 'venv': give pip\.venv=VALUE"),
-        (["pip.venv=x", "pip.pack=x"], "no option 'pack': available: package, venv"),
+        (["pip.venv=x", "pip.pack=x"], "no option 'pack'; available: package, venv"),
         (["systemd.unit=x", "systemd.user=maybe"], "give yes or no"),
         (["systemd.unit=x", "systemd.drain_signal=USR1"], "is given alone"),
     ],
@@ -455,7 +455,7 @@ def test_during_an_install_the_old_version_counts(toy, environment):
 
 
 def test_a_missing_program_has_no_version(environment):
-    with pytest.raises(ConfigError, match=r"'nothing' is not installed in .*: install it: python3"):
+    with pytest.raises(ConfigError, match=r"'nothing' is not installed in .*; install it: python3"):
         installed(Pip({"package": "nothing", "venv": str(environment)}))
 
 
@@ -503,7 +503,7 @@ async def test_a_user_who_may_only_start_the_unit(systemctl, tmp_path, changed):
         assert await unit.restart(context("restart")) == "myapp.service was started"
     else:
         with pytest.raises(
-            ConfigError, match=r"have changed.*: run systemctl daemon-reload in the"
+            ConfigError, match=r"have changed.*; run systemctl daemon-reload in the"
         ):
             await unit.restart(context("restart"))
     assert ("stop myapp.service" in systemctl()) == (changed == "no")

@@ -75,7 +75,7 @@ def supervised(tmp_path, read, step_s):
 async def test_a_program_that_never_comes_up_fails_the_step_in_time(tmp_path, step):
     program = supervised(tmp_path, _never, 0.2)
     run, _ = program.turn_steps({})[step]
-    words = rf"{step} of run .* did not finish within 0\.2 s: the setting step_timeout_s"
+    words = rf"{step} of the program did not finish within 0\.2 s: the setting step_timeout_s"
     with pytest.raises(ConfigError, match=words):
         await run(CONTEXT)
     assert program._in_turn is False  # it does not come up behind the cluster's back

@@ -82,7 +82,7 @@ def test_a_server_that_cannot_be_is_exit_2(run, url):
     ("words", "said"),
     [
         (("statsu",), "Did you mean"),
-        (("why", "--serverr", "x"), "Did you mean --server?: peerupgrade why --help"),
+        (("why", "--serverr", "x"), "Did you mean --server? See: peerupgrade why --help"),
         (("hold",), "--reason"),
         (("hold", "--reason", "x", "--for", "soon"), "--for is 'soon': give seconds, or for"),
         (("upgrade", "start", "2.0", "--soak", "9" * 20), "999': give seconds, or for example"),
@@ -96,7 +96,10 @@ def test_a_server_that_cannot_be_is_exit_2(run, url):
         (("data", "repartition", "0"), "Must be >= 1"),
         (("node", "--lease-s", "30s"), "--lease-s is '30s', not a number"),
         (("release", "--token", "x"), "--token"),
-        (("upgrade", "start", "2", "n2", "n3"), "too many arguments: n2 n3: peerupgrade upgrade"),
+        (
+            ("upgrade", "start", "2", "n2", "n3"),
+            "too many arguments: n2 n3. See: peerupgrade upgrade",
+        ),
         (("node", "--token", "x"), "--token"),
     ],
 )
@@ -179,7 +182,7 @@ def test_without_a_node_the_error_suggests_a_start(run):
 def test_a_node_that_is_not_found_names_where_it_was_sought(run, node):
     code, _, err = run("status", "--cluster", "red")
     assert code == ExitCode.NOT_FOUND
-    assert f"none is in {directory_of_nodes()}: running here: n1 of blue. If it" in err
+    assert f"none is in {directory_of_nodes()}; running here: n1 of blue. If it" in err
 
 
 def test_of_several_clusters_one_must_be_chosen(run, node):

@@ -24,4 +24,4 @@ def test_why_shows_what_receivers_refuse(run, node):
     node.refused = ["status 400: empty message"]
     code, out, err = run("why")
     assert (code, "older_version" in out) == (ExitCode.NOT_SETTLED, True)
-    assert "1 notifications were not accepted: status 400: empty message" in err
+    assert "1 notification could not be sent: status 400: empty message" in err

@@ -72,7 +72,7 @@ def test_every_command_that_asks_a_node_has_a_schema(run):
 def test_a_command_without_a_schema_is_named(run):
     code, _, err = run("schema", "guide")
     assert code == ExitCode.NOT_FOUND
-    assert "there is no schema for 'guide': available: bake end, can-deploy, data delete" in err
+    assert "there is no schema for 'guide'; available: bake end, can-deploy, data delete" in err
 
 
 def test_the_manual_page_has_every_command_and_option():

@@ -154,10 +154,10 @@ def test_options_override_a_strategy_file(node, run, tmp_path):
     ("text", "said"),
     [
         ("soak = 9", "did you mean 'soak_s'?"),
-        ("soak_s = '10m'", "night.toml: soak_s is '10m': give a number of seconds from 0 to"),
+        ("soak_s = '10m'", "night.toml: soak_s is '10m'; give a number of seconds from 0 to"),
         ("budget = 0", "night.toml: invalid budget '0'"),
-        ("canary = true", "canary is True: give a number of nodes from 0 to 1000"),
-        ("one_zone = 1", "one_zone is 1: give true or false"),
+        ("canary = true", "canary is True; give a number of nodes from 0 to 1000"),
+        ("one_zone = 1", "one_zone is 1; give true or false"),
         ("windows = 'sun 00:00-24:00'", "a list of at most 50 windows"),
         ("on_unhealthy = 'cry'", "give pause, node or all"),
         ("canary =", "cannot read night.toml"),
@@ -244,7 +244,7 @@ def test_a_dead_node_is_shown_and_comes_before_what_needs_nobody(node, run):
     assert "waiting: see below" in out
     assert out.index("\nmember_down n2") < out.index("\nrollout, for")
     state, _, first = run("why")[1].partition("\n\n")
-    assert state.startswith("state  Action needed: n2 has 1.0 and is unreachable")
+    assert state.startswith("state  Action needed: member down (n2), see below")
     assert first.startswith("member_down n2")
 
 

@@ -68,7 +68,7 @@ def test_a_period_that_ends_on_a_date_includes_that_day(text, begin, end):
 @pytest.mark.parametrize(
     ("parse", "text", "message"),
     [
-        (check_moment, "tomorrow", "cannot parse 'tomorrow': write it as '2026-12-20 22:00'"),
+        (check_moment, "tomorrow", "cannot parse 'tomorrow'; write it as '2026-12-20 22:00'"),
         (check_moment, "2026-02-30", "2026-02-30 does not exist"),
         (check_moment, "2026-02-20 25:00", "does not exist"),
         (check_moment, "0001-01-01", "not in this century"),

@@ -81,11 +81,9 @@ def test_blockers_about_members_show_the_evidence_of_gossip(crowd):
     view = snapshot(now, *members)
     plain = all_blockers(view, view.now_ms)
     found = {(one.code, one.subject): one.evidence for one in with_gossip_evidence(plain, gossip)}
-    failed = f"gossip of {ASKED}: failed by n00000"
-    assert failed in found["older_version", DEAD]
-    assert "last contact 15 s ago" in found["older_version", DEAD]
+    assert f"{ASKED} has not heard from it for 15 s" in found["older_version", DEAD]
     assert found["older_version", "stranger"].endswith("n000000 does not know it by gossip")
-    assert "gossip" not in found["older_version", ASKED]  # it knows itself
+    assert ";" not in found["older_version", ASKED]  # it knows itself
     assert found["hold", ""] == "ann holds the acting version: closing"
     assert [(one.code, one.subject) for one in plain] == list(found)  # it only shows
 
@@ -119,7 +117,7 @@ def test_a_failed_member_is_shown_without_an_upgrade(crowd):
     )
     assert (told.code, told.subject) == ("unresponsive", DEAD)
     assert 14_000 < view.now_ms - told.since_ms < 20_000
-    assert "failed by" in told.evidence
+    assert "has not heard from it" in told.evidence
     away = replace(view.members[DEAD], membership=MembershipState.AWAY)
     stopped = replace(view, members={**view.members, DEAD: away})
     assert with_unreachable_members([], stopped, gossip, view.now_ms) == []

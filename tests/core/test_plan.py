@@ -494,7 +494,7 @@ def test_an_unverified_store_admits_no_deployment():
 def test_the_message_is_that_of_a_refusal():
     found = can_deploy(snapshot(record()), V("3.0"), V("2.0"))
     assert str(found.refusal) == (
-        "a new node is not admitted: it supports 2.0 to 3.0, the cluster acts at 1.0: install a"
+        "a new node is not admitted: it supports 2.0 to 3.0, the cluster acts at 1.0; install a"
         " version that still supports 1.0, or upgrade the cluster to 2.0 first"
     )
     assert found.refusal.rule == "lowest_above_acting"

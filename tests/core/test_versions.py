@@ -212,7 +212,7 @@ class TestList:
         read = [self.HASHES.parse(text) for text in ("0", *self.HASHES.releases)]
         assert all(older < newer for older, newer in pairwise(read))
         assert parse_scheme(self.HASHES.text) == self.HASHES
-        with pytest.raises(VersionError, match="'beef' is not in version_list"):
+        with pytest.raises(VersionError, match="'beef' is not in the list of versions"):
             self.HASHES.parse("beef")
 
     def test_the_others_keep_their_order_when_the_oldest_are_dropped(self):
@@ -222,7 +222,7 @@ class TestList:
         assert are_compatible(self.HASHES.text, dropped.text)
         assert not are_compatible(self.HASHES.text, "list\n1-dropped\nc0ffee\n")
         for gone in ("f00d", "1-dropped"):
-            with pytest.raises(VersionError, match="is not in version_list"):
+            with pytest.raises(VersionError, match="is not in the list of versions"):
                 dropped.parse(gone)
 
     def test_a_warning_comes_long_before_the_list_is_full(self):

@@ -82,7 +82,7 @@ async def test_a_write_that_a_full_server_refuses_names_the_remedy(own_server, t
     notes = (await cluster.start("a", "2.0", register_2)).collection("notes")
     async with Redis.from_url(own_server.url) as client:
         await client.config_set("maxmemory", "1")
-    with pytest.raises(UnavailableError, match=r"out of memory .*: increase its maxmemory"):
+    with pytest.raises(UnavailableError, match=r"out of memory .*; increase its maxmemory"):
         await notes.put("k", note("one"))
     assert await notes.get("k") is None
     await cluster.aclose()

@@ -32,7 +32,7 @@ class TestKeys:
 
     @pytest.mark.parametrize("text", ["", "x", KEY.to_text()[:-4], KEY.to_text() * 2, "ä" * 44])
     def test_an_invalid_key_is_not_repeated_in_the_error(self, text):
-        with pytest.raises(ConfigError, match="32 bytes in base64: generate one with") as caught:
+        with pytest.raises(ConfigError, match="32 bytes in base64; generate one with") as caught:
             Key.from_text(text)
         assert not text or text not in str(caught.value)
 
@@ -50,7 +50,7 @@ class TestKeyrings:
 
     def test_the_key_that_seals_is_not_removed(self):
         with pytest.raises(
-            ConfigError, match="encrypts the packets of this node: first use another key"
+            ConfigError, match="encrypts the packets of this node; first use another key"
         ):
             BOTH.removing(KEY.name)
 

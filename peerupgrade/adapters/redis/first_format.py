@@ -31,7 +31,10 @@ async def convert_first_format(line: Line, keys: Keys) -> None:
         found = (dict(zip(flat[::2], flat[1::2], strict=True)) for flat in hashes)
         answer = await line.run(_SCRIPT, names, digest, msgspec.json.encode(convert_store(*found)))
         if answer[0] == "converted":
-            _log.info("the data of cluster %r was converted to the format of today", keys.cluster)
+            _log.info(
+                "What an older release of peerupgrade had stored for cluster %r was converted.",
+                keys.cluster,
+            )
     if answer[0] == "in_use":
         raise ServerRefusesError(
             f"cluster {keys.cluster!r} is still used by nodes with peerupgrade 0.1.0, which cannot"

@@ -29,6 +29,7 @@ from peerupgrade.compat.names import rename_settings
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import texts
 from peerupgrade.reading.declarations import Declaration, check
+from peerupgrade.reading.missing import SeveralMissingError, check_none_missing
 from peerupgrade.reading.toml_file import read_toml
 from peerupgrade.settings import Settings
 
@@ -66,6 +67,7 @@ _OTHER_VARIABLES = frozenset(
         *("BY", "EVENT", "ID", "TEXT"),
     )
 )
+_VERSION_SOURCES = ("installed", "installed_command", "installed_package")
 _OURS = re.compile(r"PEER_?UPGRADE_", re.IGNORECASE)
 # It describes its services to all pods, also one that is called peerupgrade.
 _OF_KUBERNETES = re.compile(r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_[A-Z]+(_\w+)?)?)$")
@@ -94,12 +96,41 @@ class Configuration:
         Raises:
             ConfigError: a setting is missing or wrong.
         """
-        if "name" not in self.node and not (self.value("ephemeral") or self.value("observer")):
-            raise ConfigError(
-                "the node has no name",
-                hint="give --name, PEERUPGRADE_NAME, or name above the tables of a TOML file",
-            )
+        check_none_missing(self._missing_name())
         return Settings(**{**self.node, "installed": installed})
+
+    def check_complete(self, *, steps_read_version: bool) -> None:
+        """Check that no setting is missing.
+
+        Raises:
+            ConfigError: It names all settings that are missing, or the first one that is wrong.
+        """
+        missing = self._missing_name()
+        has_version = any(map(self.value, _VERSION_SOURCES)) or "changes" in self.node
+        if not (has_version or steps_read_version):
+            missing.append(unknown_version())
+        try:
+            Settings(**{"name": "any", **self.node, "installed": "0"})
+        except SeveralMissingError as error:
+            missing += error.missing
+        except ConfigError as error:
+            missing.append(error)
+        check_none_missing(missing)
+
+    def _missing_name(self) -> list[ConfigError]:
+        if "name" in self.node or self.value("ephemeral") or self.value("observer"):
+            return []
+        hint = "give --name, PEERUPGRADE_NAME, or name above the tables of a TOML file"
+        return [ConfigError("the node has no name", hint=hint)]
+
+
+def unknown_version() -> ConfigError:
+    """Return the error for a configuration that does not say how to find the installed version."""
+    return ConfigError(
+        "the installed version is unknown",
+        hint="give --installed VERSION, --installed-command CMD, --installed-package NAME or"
+        " --steps that can read it",
+    )
 
 
 def read_configuration(options: Mapping[str, Any], file: str | None) -> Configuration:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 
-from peerupgrade.agent.config.configuration import Configuration
+from peerupgrade.agent.config.configuration import Configuration, unknown_version
 from peerupgrade.agent.probes.health_probes import version_by
 from peerupgrade.agent.steps import ReadVersion
 from peerupgrade.agent.steps.packages import package_version
@@ -36,11 +36,7 @@ async def read_installed(configuration: Configuration, by_steps: ReadVersion | N
     elif by_steps is not None:
         text = await _of_steps(by_steps)
     else:
-        raise ConfigError(
-            "the installed version is unknown",
-            hint="give --installed VERSION, --installed-command CMD, --installed-package NAME or"
-            " --steps that can read it",
-        )
+        raise unknown_version()
     return plain(text)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Annotated
@@ -17,9 +16,9 @@ from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import author, flag
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
-from peerupgrade.cli.options.target import Target, connect
+from peerupgrade.cli.options.target import connect
 from peerupgrade.cli.terminal.descriptions import strategy_text
-from peerupgrade.cli.terminal.show import print_message, print_pairs
+from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ConfigError, ExitCode
 
@@ -76,7 +75,7 @@ async def rollback(
         _print(plan)
         if not plan.ok:
             return ExitCode.NOT_SETTLED
-    if not (scope.yes or _is_confirmed(control)):
+    if not (scope.yes or is_confirmed("Roll back?", may_ask=not control.as_json)):
         print_message("nothing was changed")
         return ExitCode.OK
     requested = await client.start_downgrade(
@@ -111,13 +110,6 @@ async def _previous_version(client: Client) -> str:
         f"the cluster knows no version before {cluster.acting}",
         hint="name one: peerupgrade rollback VERSION",
     )
-
-
-def _is_confirmed(target: Target) -> bool:
-    if target.as_json or not sys.stdin.isatty():
-        raise ConfigError("nobody can be asked for a confirmation", hint="add --yes")
-    print("Roll back? [y/N] ", end="", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def _print(plan: DowngradePlan) -> None:

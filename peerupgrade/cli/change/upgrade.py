@@ -479,6 +479,8 @@ async def _wait_for(
         print_message("the time of --timeout is over, and the rollout goes on")
         print_message("to wait again: peerupgrade upgrade status --wait")
         return ExitCode.NOT_SETTLED
+    if not verdict.failure:
+        print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
     await _show(target, client, upgrade)
     if verdict.failure and not target.as_json:
         print_message(verdict.failure)
@@ -508,7 +510,7 @@ async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
     if target.printed_json(client):
         return
     print_staleness(upgrade)
-    state = await rollout_progress.headline_text(client, upgrade.blockers, upgrade)
+    state = await rollout_progress.headline_text(client, upgrade.blockers, upgrade, brief=True)
     print_pairs((("state", state), *_pairs(upgrade)))
     if upgrade.rollout is not None:
         _print_members(upgrade.rollout, upgrade)
@@ -584,10 +586,12 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     yield "progress", rollout_progress.rollout_text(upgrade, rollout)
     if rollout.strategy is not None:
         yield "strategy", strategy_text(strategy_of(rollout.strategy), len(rollout.failed))
+    told = " ".join(plain(one.evidence) for one in upgrade.blockers)
+    once = partial(rollout_progress.without_errors, rollout=rollout, told=told, where="below")
     if rollout.pause is not None:
-        yield "paused", hold_text(rollout.pause, now_ms)
+        yield "paused", once(hold_text(rollout.pause, now_ms))
     if rollout.rollback:
-        cause = f": {plain(rollout.cause)}" if rollout.cause else ""
+        cause = f", because {once(plain(rollout.cause))}" if rollout.cause else ""
         yield "rollback", f"the previous version is reinstalled on every node{cause}"
     if rollout.aborted:
         yield "aborted", "it ends once the nodes that are down are back"

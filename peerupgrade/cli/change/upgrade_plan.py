@@ -26,9 +26,10 @@ from peerupgrade.cli.terminal.show import (
     print_table,
     split_rows,
 )
-from peerupgrade.cli.terminal.values import age, counted, local_moment, plain, span, yes_no
+from peerupgrade.cli.terminal.values import age, local_moment, plain, span, yes_no
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode
+from peerupgrade.wording.sentences import counted
 
 _AFTER = {"all": "once all earlier nodes are back", "resume": "after upgrade resume"}
 _FIRST_NODES = 20  # that a long plan shows

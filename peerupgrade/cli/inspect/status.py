@@ -18,11 +18,17 @@ from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
 from peerupgrade.cli.terminal import descriptions
 from peerupgrade.cli.terminal.pictures import PictureFile, save_picture
-from peerupgrade.cli.terminal.rollout_progress import goal_text, headline_text, short_progress
+from peerupgrade.cli.terminal.rollout_progress import (
+    goal_text,
+    headline_text,
+    short_progress,
+    without_errors,
+)
 from peerupgrade.cli.terminal.show import print_message, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
 from peerupgrade.core.model.history import change_text
 from peerupgrade.errors import ExitCode
+from peerupgrade.wording.sentences import counted
 
 _DEGRADED_MAX = 10
 
@@ -50,7 +56,7 @@ async def status(
         node = plain(cluster.answered_by)
         name = f"{chosen.cluster}, reported by {node}" if chosen.cluster else f"reported by {node}"
         state = await headline_text(chosen.client, upgrade.blockers, upgrade)
-        print_pairs((("cluster", name), ("state", state), *_status_lines(cluster, upgrade)))
+        print_pairs((("cluster", name), ("state", state), *_status_lines(cluster, upgrade, state)))
     return ExitCode.OK
 
 
@@ -84,15 +90,16 @@ async def why(*, target: Target = DEFAULT) -> int:
     if not target.printed_json(client):
         print_staleness(response)
         upgrade = await client.upgrade()
-        print_pairs((("state", await headline_text(client, response.blockers, upgrade)),))
+        state = await headline_text(client, response.blockers, upgrade, brief=True)
+        print_pairs((("state", state),))
         descriptions.print_blockers(response.blockers or (), response.now_ms, apart=True)
         if response.blockers == ():
             print("no blockers")
         refused = response.refused_notifications
         if refused:
             print_message(
-                f"{len(refused)} notifications were not accepted: {refused[-1]}; correct the"
-                " receiver, then test it: peerupgrade notify"
+                f"{counted(len(refused), 'notification')} could not be sent: {refused[-1]};"
+                " correct the receiver, then test it: peerupgrade notify"
             )
     return ExitCode.OK if response.blockers == () else ExitCode.NOT_SETTLED
 
@@ -163,7 +170,7 @@ def _milliseconds(duration_ms: float) -> str:
     return f"{duration_ms:,.1f} ms"
 
 
-def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str]]:
+def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator[tuple[str, str]]:
     now_ms = cluster.now_ms
     if cluster.live is False:
         yield "not live", f"as of {moment(cluster.as_of)}: {plain(cluster.note)}"
@@ -191,7 +198,8 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade) -> Iterator[tuple[str, str
     if upgrade.rollout is not None:
         yield "rollout", f"{goal_text(upgrade.rollout)}: {short_progress(upgrade.rollout)}"
         if upgrade.rollout.pause is not None:
-            yield "paused", descriptions.hold_text(upgrade.rollout.pause, now_ms)
+            pause = descriptions.hold_text(upgrade.rollout.pause, now_ms)
+            yield "paused", without_errors(pause, upgrade.rollout, headline, "above")
     if cluster.hold is not None:
         yield "hold", descriptions.hold_text(cluster.hold, now_ms)
     for freeze in cluster.freezes:

@@ -9,10 +9,11 @@ from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
 from peerupgrade.api.structs.status import Blocker, Hold, Repartition
 from peerupgrade.cli.terminal.show import print_item
-from peerupgrade.cli.terminal.values import age, counted, moment, plain, span
+from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.core.calendar.windows import with_zones
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, OnUnhealthy, Strategy, to_options
+from peerupgrade.wording.sentences import counted
 
 _BAR_CHARS = 20
 # Options of a rollout that are not shown as their name and value.

@@ -16,6 +16,7 @@ import msgspec
 
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.cli.terminal.values import moment, plain
+from peerupgrade.errors import ConfigError
 
 _Row = TypeVar("_Row")
 
@@ -31,6 +32,18 @@ def print_value(value: object) -> None:
 def print_message(text: str) -> None:
     """Print a message to stderr, apart from the data."""
     print(f"peerupgrade: {plain(text)}", file=sys.stderr)
+
+
+def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
+    """Ask a question on the terminal, and return whether the answer is yes.
+
+    Raises:
+        ConfigError: There is no terminal, or `may_ask` is False.
+    """
+    if not (may_ask and sys.stdin is not None and sys.stdin.isatty()):
+        raise ConfigError("nobody can be asked for a confirmation", hint="add --yes")
+    print(f"{plain(question)} [y/N] ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 class Outage:

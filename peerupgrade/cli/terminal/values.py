@@ -21,11 +21,6 @@ def yes_no(value: bool | None) -> str:
     return "-" if value is None else "yes" if value else "no"
 
 
-def counted(number: int, noun: str) -> str:
-    """Format a number with its noun, as in `2 nodes`."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"
-
-
 def span(seconds: float | None) -> str:
     """Format a duration in its two largest units, as in `2h 5m`."""
     if seconds is None:

@@ -77,13 +77,12 @@ class GossipView(Struct, frozen=True):
             return f"{self.observer} does not know it by gossip"
         condition = known.heartbeat.condition
         by = known.heartbeat.reported_by
-        state = f"{condition} by {by}" if by and condition is not Condition.LEFT else condition
-        contact = (
-            "no contact yet"
-            if known.last_contact_s is None
-            else f"last contact {known.last_contact_s:.0f} s ago"
-        )
-        return f"gossip of {self.observer}: {state}, {contact}"
+        silence = f"{self.observer} has never heard from it"
+        if known.last_contact_s is not None:
+            silence = f"{self.observer} has not heard from it for {known.last_contact_s:.0f} s"
+        if condition is Condition.LEFT:
+            return f"it has stopped, and {silence}"
+        return silence if by in ("", self.observer) else f"{silence}, and {by} gets no answer"
 
 
 def unreachable(gossip: Gossip) -> frozenset[str]:

@@ -12,6 +12,7 @@ from peerupgrade.core.model.member import Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import PeerUpgradeError, ServerRefusesError, UnavailableError
+from peerupgrade.wording.sentences import with_detail
 
 
 class View(Struct, frozen=True):
@@ -130,7 +131,7 @@ class Failed(Struct, frozen=True):
         return cls(error.message, error.hint, refused=not unreachable)
 
     def __str__(self) -> str:
-        return f"{self.reason}: {self.hint}" if self.hint else self.reason
+        return with_detail(self.reason, self.hint)
 
 
 class Written(Struct, frozen=True):

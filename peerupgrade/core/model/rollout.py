@@ -254,6 +254,14 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             return f"are done with {self.task!r}"
         return f"have {self.version}"
 
+    def count_text(self, number: int, noun: str) -> str:
+        """Say how many nodes or members it is done with, as in "1 node has 2.0"."""
+        if number != 1:
+            return f"{number} {noun}s {self.mark}"
+        if self.kind.keeps_versions:
+            return f"1 {noun} is done with {self.task!r}"
+        return f"1 {noun} has {self.version}"
+
     def result_text(self, installed: Version) -> str:
         """Say what it has done on a node that has `installed` now."""
         match self.kind:

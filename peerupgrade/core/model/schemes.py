@@ -134,10 +134,13 @@ class Scheme:
             close = get_close_matches(text, self.releases, n=1)
             hint = f"did you mean {close[0]!r}?" if close else "append it to the setting changes"
             return VersionError(f"there is no change {text!r}", hint=hint)
-        if self.name == LIST:
+        if self.name == LIST:  # the cluster's record does not say which setting its list is from
+            close = get_close_matches(text, self.releases, n=1)
+            guess = f"did you mean {close[0]!r}? If it is new, " if close else ""
             return VersionError(
-                f"version {text!r} is not in version_list",
-                hint="append it to the list on every node, then send SIGHUP to the agents",
+                f"version {text!r} is not in the list of versions",
+                hint=f"{guess}append it to the setting changes, or to the version_list of every"
+                " node (an agent reads that file again on SIGHUP)",
             )
         others = [name for name in _KEYS if name != self.name and _parse(name, text)]
         if _LISTABLE.fullmatch(text):

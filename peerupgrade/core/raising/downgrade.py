@@ -40,6 +40,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import settle_blockers
 from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
 from peerupgrade.errors import RefusedError
+from peerupgrade.wording.sentences import counted, with_detail
 
 
 class Obstacle(Struct, frozen=True):
@@ -155,8 +156,8 @@ def _record_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obs
             if not _can_read(record, format_, target):
                 yield Obstacle(
                     Rule.NEWER_RECORDS,
-                    f"{number} records of {name!r} are in the format of {format_}, which {target}"
-                    " cannot read",
+                    f"{counted(number, 'record')} of {name!r} {'is' if number == 1 else 'are'} in"
+                    f" the format of {format_}, which {target} cannot read",
                     f"delete these records of {name!r} first, because they cannot be converted"
                     " back",
                 )
@@ -269,7 +270,9 @@ def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterR
         downgrade=None,
         downgrades=record.downgrades + 1,
         downgraded_from=record.acting,
-        hold=Hold(requested.by, f"downgraded from {record.acting}: {requested.reason}", now_ms),
+        hold=Hold(
+            requested.by, with_detail(f"downgraded from {record.acting}", requested.reason), now_ms
+        ),
     )
     rollout = requested.rollout or record.rollout
     if rollout is None:

@@ -14,6 +14,7 @@ from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
+from peerupgrade.wording.sentences import counted
 
 _PARKED_SHOWN_MAX = 20
 _BAR_CHARS = 20
@@ -136,7 +137,8 @@ def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
         no_codec.code,
         collection.collection,
         record.raised_at_ms,
-        f"{collection.collection} has {collection.total} records, and no member knows their format"
+        f"{collection.collection} has {counted(collection.total, 'record')},"
+        " and no member knows their format"
         f" at {record.acting}",
         f"start a program that registers the collection {collection.collection!r}, in version"
         f" {record.acting} or newer",

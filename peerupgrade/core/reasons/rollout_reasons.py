@@ -20,8 +20,10 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
+from peerupgrade.wording.sentences import counted
 
 _WAIT = "no action needed"
 
@@ -99,8 +101,8 @@ def raise_held(record: ClusterRecord) -> Blocker:
         code = paused.code
         action = "wait until it pauses; or: peerupgrade upgrade change --canary 0"
         evidence = (
-            f"the rollout pauses once {strategy.canary} nodes, or all, have {version}; the acting"
-            " version is held until it is resumed"
+            f"the rollout pauses once {counted(strategy.canary, 'node')}, or all, have"
+            f" {version}; the acting version is held until it is resumed"
         )
     elif strategy.bake_ms:
         code, action = baking.code, "wait; or: peerupgrade upgrade change --bake 0s"
@@ -292,7 +294,7 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     name, what = member.id, f"from {progress.before.text} to {progress.version.text}"
     if progress.task:
         what = f"task {progress.task!r}"
-    evidence = f"{name}, {what}: {progress.step} {progress.state}{_note(progress)}"
+    evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
     end = f"end the step and leave {name} out: peerupgrade upgrade skip {name} --now"
     action = f"{_WAIT}; to {end}"
     if not responds:
@@ -327,7 +329,7 @@ def step_failed(member: Member, progress: TurnProgress) -> Blocker:
     name, decide = member.id, _decide(member.id, progress)
     if progress.step is TurnStep.PREPARE:
         decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
-    evidence = f"{progress.step} failed on {name}{_note(progress)}"
+    evidence = f"{shown_step(progress.step)} failed on {name}{_note(progress)}"
     action = f"fix what it reports, then: {decide}"
     return Blocker(step_failed.code, name, member.changed_at_ms, evidence, action)
 
@@ -336,7 +338,9 @@ def step_failed(member: Member, progress: TurnProgress) -> Blocker:
 def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
     """A step was interrupted, and its result is unknown."""
     name, note = member.id, _note(progress)
-    evidence = f"{progress.step} was interrupted on {name}, and its result is unknown{note}"
+    evidence = (
+        f"{shown_step(progress.step)} was interrupted on {name}, and its result is unknown{note}"
+    )
     action = f"check {name}; then repeat the step or leave the node out: {_decide(name, progress)}"
     return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, action)
 
@@ -466,7 +470,7 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
         in_stage.code,
         "",
         rollout.turn_ended_at_ms,
-        f"{upgraded} nodes {rollout.mark}, and must run for a while before others get it",
+        f"{rollout.count_text(upgraded, 'node')}, and must run for a while before others get it",
         f"wait {(until_ms - now_ms) / 1000:.0f} s; or go on now: peerupgrade upgrade resume",
     )
 

@@ -256,7 +256,7 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
     have = len(upgraded_names(snapshot))
     all_have = not canaries_left(snapshot, rollout) or (have > 0 and not pending_names(snapshot))
     if strategy.canary and rollout.pause is None and all_have:
-        why = f"{have} members {rollout.mark}: check them, then resume"
+        why = f"{rollout.count_text(have, 'member')}: check them, then resume"
         reviewed = replace(rollout, strategy=dataclasses.replace(strategy, canary=0))
         return paused_by(record, reviewed, _CANARY, why, now_ms)
     stage = _end_stage(snapshot, rollout, now_ms)
@@ -277,7 +277,7 @@ def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
         return None
     following, have = begin_next_stage(snapshot, rollout), len(upgraded_names(snapshot))
     if stage.wait_ms is None:
-        why = f"{have} members {rollout.mark}: check them, then resume"
+        why = f"{rollout.count_text(have, 'member')}: check them, then resume"
         return paused_by(record, following, _STAGE, why, now_ms)
     why = f"{have} members have run {rollout.version} for {stage.wait_ms / 1000:g} s"
     return changed(DecisionKind.STAGE_ENDED, record, following, why)

@@ -234,7 +234,9 @@ class ApplicationRunner:
                 raise
             outcome, note = StepOutcome.FAILED, self._stop_note
         except Exception as error:  # noqa: BLE001 - callbacks may raise anything
-            _log_failure(str(order.progress.step), error)
+            is_told = isinstance(error, PeerUpgradeError) and log.isEnabledFor(logging.INFO)
+            if not is_told:  # otherwise the event of the step says the same
+                _log_failure(f"the step {order.progress.step}", error)
             outcome, note = StepOutcome.FAILED, _one_line(error)
         finally:
             self._turn_step = None

@@ -1,0 +1,13 @@
+"""The steps of a node upgrade as operators know them."""
+
+from __future__ import annotations
+
+from peerupgrade.core.model.rollout import TurnStep
+
+# Nobody configures these two, so they are shown as the end of the step before them.
+_PART_OF: dict[str, str] = {TurnStep.LEAVE: TurnStep.DRAIN, TurnStep.RETURN: TurnStep.VERIFY}
+
+
+def shown_step(step: str) -> str:
+    """Return the name under which people see a step. JSON and the store keep the exact one."""
+    return _PART_OF.get(step, step)

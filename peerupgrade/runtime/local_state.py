@@ -1,0 +1,102 @@
+"""Deletes a local cluster: one whose nodes and embedded store are all in one directory.
+
+The nodes of a cluster with an external store are never touched. Their saved state is what brings a
+store back that has lost writes, and without it they would be refused under their own names.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from peerupgrade.adapters.disk import has_persisted_state, read_state
+from peerupgrade.adapters.embedded.directory import try_lock
+from peerupgrade.core.model.names import join_names
+from peerupgrade.errors import ConfigError, DataError, RefusedError
+
+_STORE_ENDS_S = 5.0  # an embedded store ends a moment after its last node
+_POLL_S = 0.05
+_SERVER_LOCK = "lock"
+
+
+@contextmanager
+def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
+    """Yield the names of the nodes in a cluster's directory, and let none of them start meanwhile.
+
+    Raises:
+        RefusedError: A node runs, or may belong to a cluster in an external store.
+        ConfigError: The directory cannot be read.
+    """
+    with ExitStack() as stack:
+
+        def lock(path: Path) -> bool:
+            fd = os.open(path, os.O_RDONLY)
+            stack.callback(os.close, fd)
+            return try_lock(fd)
+
+        try:
+            nodes = sorted(one for one in directory.glob("[!.]*") if one.is_dir())
+            # The shared store, and those that each node had in the first release.
+            stores = [*directory.glob(f".*/{_SERVER_LOCK}"), *directory.glob(f"*/*/{_SERVER_LOCK}")]
+            for node in nodes:
+                _check_local(node, has_embedded_store=bool(stores))
+            running = [node.name for node in nodes if not lock(node)]
+            if running:
+                raise RefusedError(
+                    f"cluster {directory.name!r} still runs on {join_names(running)}",
+                    hint="stop its nodes first",
+                )
+            deadline_s = time.monotonic() + _STORE_ENDS_S
+            for store in stores:
+                while not lock(store):
+                    if time.monotonic() > deadline_s:
+                        raise RefusedError(
+                            f"the embedded store in {store.parent} still runs",
+                            hint="stop the nodes that use it first",
+                        )
+                    time.sleep(_POLL_S)
+        except OSError as error:
+            raise _unusable(error, "read") from error
+        yield [node.name for node in nodes]
+
+
+def delete_cluster(directory: Path) -> None:
+    """Delete the contents of a cluster's directory, inside of `stopped_local_cluster`.
+
+    Raises:
+        ConfigError: Something cannot be deleted.
+    """
+    try:
+        for entry in directory.iterdir():
+            if entry.is_dir() and not entry.is_symlink():
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
+        if not directory.is_symlink():
+            directory.rmdir()
+    except OSError as error:
+        raise _unusable(error, "deleted") from error
+
+
+def _check_local(node: Path, *, has_embedded_store: bool) -> None:
+    if not has_persisted_state(node):
+        return
+    try:
+        store = read_state(node).store  # "" if an older release has saved it
+    except DataError:
+        store = ""
+    if "://" in store or not (store or has_embedded_store):
+        where = f"the external store {store}" if store else "a store that is not in its directory"
+        raise RefusedError(
+            f"node {node.name!r} has used {where}, so nothing was deleted",
+            hint="to start over there, give the nodes a new name for their cluster (--cluster)",
+        )
+
+
+def _unusable(error: OSError, verb: str) -> ConfigError:
+    message = f"{error.filename} cannot be {verb} ({error.strerror})"
+    return ConfigError(message, hint="run the command as the user who runs the nodes")
