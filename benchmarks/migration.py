@@ -32,7 +32,7 @@ GOALS = (
     Goal("cost_growth_ratio", at_most=1.5),
     Goal("paced_p99_ratio", at_most=2.0),
 )
-_RECORDS = 1_000_000
+_DOCUMENTS = 1_000_000
 _PACED_RECORDS = 20_000
 _REST_S = 4.0
 _PIPELINE = 500
@@ -42,7 +42,7 @@ _TEXT = "buy milk, and do not forget the bread"
 
 
 async def run(run: Run) -> Figures:
-    most = max(1000, round(_RECORDS * run.scale))
+    most = max(1000, round(_DOCUMENTS * run.scale))
     sizes = sorted({max(500, most // 100), max(500, most // 10), most})
     costs = {}
     for size in sizes:

@@ -33,7 +33,7 @@ GOALS = (
     Goal("records_above_mean", at_most=0.15),
 )
 _PARTITIONS = 16
-_RECORDS = 200_000
+_DOCUMENTS = 200_000
 _WRITERS = 64  # for each primary, because a busy server needs less time for each of them
 _TRIALS = 3
 _SLOTS = 16_384
@@ -41,7 +41,7 @@ _TEXT = "buy milk, and do not forget the bread " * 7
 
 
 async def run(run: Run) -> Figures:
-    count = max(2_000, round(_RECORDS * run.scale))
+    count = max(2_000, round(_DOCUMENTS * run.scale))
     costs = defaultdict[str, list[float]](list)
     above = 0.0
     for _ in run.each(run.trials(_TRIALS), "one and three primaries"):

@@ -60,7 +60,7 @@ from peerupgrade.agent.upgrading.hook_commands import HookCommand
 from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.agent.upgrading.tasks import with_tasks
 from peerupgrade.core.messages.inputs import ProgramState
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.connections import (
     check_connections,
@@ -526,7 +526,7 @@ class Agent:
 
 def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnSteps) -> None:
     """Register the commands that convert data, and the one that knows which versions fit."""
-    for phase in StepPhase:
+    for phase in HookPhase:
         if command := getattr(own, phase.command):
             node.on_every_raise(phase, HookCommand(phase, command))
     if command := own.lowest_supported_command:

@@ -20,7 +20,7 @@ from peerupgrade.core.messages.inputs import (
     ProgramState,
 )
 from peerupgrade.core.model.events import EventName
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.errors import ConfigError
@@ -105,7 +105,7 @@ class AgentNode(Node):
         """Set the function that reads the installed and the lowest supported version."""
         self._internals.read_installed_with(read)
 
-    def on_every_raise(self, phase: StepPhase, hook: HookOfCommand) -> None:
+    def on_every_raise(self, phase: HookPhase, hook: HookOfCommand) -> None:
         """Set the hook of a phase for every version that the cluster rises to."""
         self._internals.application.hooks.register_command(phase, hook)
 

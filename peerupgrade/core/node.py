@@ -47,6 +47,7 @@ from peerupgrade.core.messages.inputs import (
     ChecksMeasured,
     ContractedEarly,
     DetailsChanged,
+    DocumentsConverted,
     Drained,
     HooksDone,
     HooksFailed,
@@ -59,7 +60,6 @@ from peerupgrade.core.messages.inputs import (
     PersistFailed,
     Probed,
     ProgramChanged,
-    RecordsConverted,
     Resign,
     SetAway,
     Start,
@@ -278,7 +278,7 @@ class NodeCore:
         | ContractedEarly
         | HooksDone
         | HooksFailed
-        | RecordsConverted
+        | DocumentsConverted
         | TurnStepEnded
         | TurnStepWaits
         | Probed
@@ -296,7 +296,7 @@ class NodeCore:
                 return self.master.hooks_done(now, job, epoch)
             case HooksFailed(job, epoch, error):
                 return self.master.hooks_failed(now, job, epoch, error)
-            case RecordsConverted(call, done, took_s, latency):
+            case DocumentsConverted(call, done, took_s, latency):
                 return self.converter.converted(now, call, done, took_s, latency)
             case TurnStepEnded(order, outcome, note):
                 if order.progress.step is TurnStep.PREPARE:

@@ -36,7 +36,7 @@ from peerupgrade.core.messages.requests import (
     Origin,
     Put,
     Scan,
-    StoredRecord,
+    StoredDocument,
     Write,
 )
 from peerupgrade.core.model.schemes import parse_version
@@ -167,7 +167,7 @@ class Collection:
         _check_keys(key)
         reply = await self._ask(Fetch(self.name, (key,)))
         assert isinstance(reply, Fetched)
-        return self._record(key, reply.records[0]) if reply.records[0] is not None else None
+        return self._record(key, reply.documents[0]) if reply.documents[0] is not None else None
 
     async def get_many(self, keys: Iterable[str]) -> dict[str, Record]:
         """Return the existing records of these keys; those of a partition are read together.
@@ -179,7 +179,7 @@ class Collection:
         _check_keys(*wanted)
         reply = await self._ask(Fetch(self.name, wanted))
         assert isinstance(reply, Fetched)
-        found = zip(wanted, reply.records, strict=True)
+        found = zip(wanted, reply.documents, strict=True)
         return {key: self._record(key, one) for key, one in found if one is not None}
 
     async def scan(self, count: int = 100) -> AsyncIterator[Record]:
@@ -200,7 +200,7 @@ class Collection:
         while cursor != "0":
             reply = await self._ask(Scan(self.name, cursor or "0", count))
             assert isinstance(reply, Scanned)
-            for key, stored in reply.records:
+            for key, stored in reply.documents:
                 if key not in seen:
                     seen.add(key)
                     yield self._record(key, stored)
@@ -357,7 +357,7 @@ class Collection:
             raise StaleVersionError(f"the node does not operate now{why}", hint=_RETRY)
         return writer
 
-    def _record(self, key: str, stored: StoredRecord) -> Record:
+    def _record(self, key: str, stored: StoredDocument) -> Record:
         return Record(key, self.formats.decode(stored), stored.format, stored.stamp)
 
     async def _ask(self, request: DataRequest) -> Reply:

@@ -1,9 +1,9 @@
 """Formats of one collection, and conversion between them.
 
 Theory of operation: a program works with values in the newest format that it knows. When it reads a
-record, the value is decoded in the format of the record, then upgraded step by step. When it
+document, the value is decoded in the format of the document, then upgraded step by step. When it
 writes, the value is downgraded step by step to the format of the operating version, then encoded.
-The payload of a record is the encoded value in msgpack: see `types`.
+The payload of a document is the encoded value in msgpack: see `types`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from peerupgrade.core.messages.requests import Conversion, StoredRecord
+from peerupgrade.core.messages.requests import Conversion, StoredDocument
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.data import types
@@ -112,7 +112,7 @@ class Formats:
         return str(fitting[-1].version)
 
     def encode(self, value: Any, given: str | None, wanted: str) -> bytes:
-        """Encode a value as the payload of a record.
+        """Encode a value as the payload of a document.
 
         Args:
             value: the value.
@@ -150,38 +150,38 @@ class Formats:
                 " dicts of it",
             ) from error
 
-    def decode(self, record: StoredRecord) -> Any:
-        """Decode a record to a value in the newest format.
+    def decode(self, document: StoredDocument) -> Any:
+        """Decode a document to a value in the newest format.
 
         Raises:
             DataError: the format is not registered, or the payload is invalid.
         """
-        return self._decode(record, len(self._formats) - 1)
+        return self._decode(document, len(self._formats) - 1)
 
-    def convert(self, key: str, record: StoredRecord, target: str) -> Conversion:
-        """Convert a record to a newer format; an error is part of the result."""
+    def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
+        """Convert a document to a newer format; an error is part of the result."""
         try:
             end = self._index(target)
-            value = self._decode(record, end)
+            value = self._decode(document, end)
             payload = self._encode(value, end)
-        except Exception as error:  # noqa: BLE001 - whatever the codec raises parks the record
+        except Exception as error:  # noqa: BLE001 - whatever the codec raises parks the document
             reason = masked(f"{type(error).__name__}: {error}")[:_ERROR_CHARS_MAX]
-            return Conversion(key, record.format, record.stamp, error=reason)
-        return Conversion(key, record.format, record.stamp, payload)
+            return Conversion(key, document.format, document.stamp, error=reason)
+        return Conversion(key, document.format, document.stamp, payload)
 
     def convert_all(
-        self, records: Sequence[tuple[str, StoredRecord]], target: str
+        self, documents: Sequence[tuple[str, StoredDocument]], target: str
     ) -> tuple[Conversion, ...]:
-        """Convert records to a newer format."""
-        return tuple(self.convert(key, record, target) for key, record in records)
+        """Convert documents to a newer format."""
+        return tuple(self.convert(key, document, target) for key, document in documents)
 
     def is_reversible(self, newer: str, older: str) -> bool:
         """Check whether every format from `newer` down to `older` has a downgrade."""
         between = self._formats[self._index(older) + 1 : self._index(newer) + 1]
         return all(one.downgrade is not None for one in between)
 
-    def find_loss(self, newer: StoredRecord, older: StoredRecord) -> str:
-        """Convert a record back; return why it differs from the original, or ""."""
+    def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
+        """Convert a document back; return why it differs from the original, or ""."""
         try:
             value = self._decode(newer, self._index(newer.format))
             payload = self.encode(value, newer.format, older.format)
@@ -192,7 +192,7 @@ class Formats:
             return ""
         return "the downgrade returns a different value than the original"
 
-    def find_unkept(self, newer: StoredRecord, older: str) -> set[str]:
+    def find_unkept(self, newer: StoredDocument, older: str) -> set[str]:
         """Return the fields of a value whose changes are lost in an older format."""
         newest = self._index(newer.format)
         value = self._decode(newer, newest)
@@ -201,18 +201,18 @@ class Formats:
             changed = {**value, name: _another(found)}
             try:
                 payload = self.encode(changed, newer.format, older)
-                back = self._decode(StoredRecord(older, 0, payload), newest)
+                back = self._decode(StoredDocument(older, 0, payload), newest)
                 if back.get(name) != changed[name]:
                     unkept.add(str(name))
             except Exception:  # noqa: BLE001, S112 - codecs may refuse the changed value
                 continue
         return unkept
 
-    def _decode(self, record: StoredRecord, end: int) -> Any:
-        begin = self._index(record.format)
+    def _decode(self, document: StoredDocument, end: int) -> Any:
+        begin = self._index(document.format)
         try:
-            value = types.decode(record.payload)
-            if self.is_plain:  # the record may be older than that choice
+            value = types.decode(document.payload)
+            if self.is_plain:  # the document may be older than that choice
                 value = types.plain(value)
             value = self._formats[begin].decode(value)
         except msgspec.MsgspecError as error:
@@ -243,7 +243,7 @@ class Formats:
         """
         begin = len(self._formats) - 1 if given is None else self._index(given)
         try:
-            found = self._decode(StoredRecord(stored, 0, payload), begin)
+            found = self._decode(StoredDocument(stored, 0, payload), begin)
             if begin < self._index(stored) or found == value or repr(found) == repr(value):
                 return ""
             if self.is_plain and found == types.plain(value):

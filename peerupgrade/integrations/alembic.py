@@ -251,7 +251,7 @@ class Schema:
         self.latency.set_baseline()
         async with self._database():
             while True:
-                rows, began_s = pace.share_records, time.perf_counter()
+                rows, began_s = pace.share_documents, time.perf_counter()
                 batch = partial(self._fill_batch, fill, context.epoch, context.checkpoint, rows)
                 last = await asyncio.to_thread(batch)
                 if last is None:

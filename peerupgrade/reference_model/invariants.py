@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from peerupgrade.core.model.hooks import Job, StepState
+from peerupgrade.core.model.hooks import HookState, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import HealthState, Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
@@ -142,7 +142,7 @@ def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> s
     return None
 
 
-def records_readable(
+def documents_readable(
     formats: Collection[Version], operating: Sequence[OperatingNode]
 ) -> str | None:
     """S6: every operating node can read every record; `formats`: those of the records."""
@@ -156,7 +156,7 @@ def records_readable(
     return None
 
 
-def no_older_record(data: Version | None, formats: Collection[Version]) -> str | None:
+def no_older_document(data: Version | None, formats: Collection[Version]) -> str | None:
     """S9: no record is older than the data version."""
     oldest = min(formats, default=None)
     if data is not None and oldest is not None and oldest < data:
@@ -224,7 +224,7 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
     return None
 
 
-def no_newer_record(record: ClusterRecord, formats: Collection[Version]) -> str | None:
+def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
     """S6: once all members have confirmed a downgrade, no record is newer than the acting version.
 
     `formats`: those of the records.
@@ -352,7 +352,7 @@ def completed_once(completed: Collection[str], completion: str) -> str | None:
 
 
 def hook_progresses(
-    known: StepState | None, saved: StepState, epoch: int, newest_epoch: int
+    known: HookState | None, saved: HookState, epoch: int, newest_epoch: int
 ) -> str | None:
     """S17: only the newest master saves a hook; its progress never falls, and it succeeds once."""
     if epoch != newest_epoch:
@@ -365,7 +365,7 @@ def hook_progresses(
 
 
 def hooks_have_run(
-    job: Job, announced: Collection[Version], hooks: Iterable[StepState]
+    job: Job, announced: Collection[Version], hooks: Iterable[HookState]
 ) -> str | None:
     """S17: the hooks that a version requires have succeeded.
 

@@ -47,7 +47,7 @@ from peerupgrade.core.messages.inputs import DetailsChanged, Resign, SetAway, St
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Origin, Request
 from peerupgrade.core.model.checks import Check
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Behaviour, Version
@@ -812,7 +812,7 @@ class Node(OldNode):
         Raises:
             ConfigError: the name cannot be used, or another hook of the version has it.
         """
-        return self._application.hooks.register(StepPhase.BEFORE, version, name)
+        return self._application.hooks.register(HookPhase.BEFORE, version, name)
 
     def migration(self, version: str, *, name: str = "", last: bool = False) -> Register:
         """Decorator: run `hook(context)` once after every member has settled at `version`.
@@ -825,7 +825,7 @@ class Node(OldNode):
             name: as for `before`.
             last: run it after all other migrations of the version, because it removes old data.
         """
-        return self._application.hooks.register(StepPhase.MIGRATION, version, name, last=last)
+        return self._application.hooks.register(HookPhase.MIGRATION, version, name, last=last)
 
     @old_arguments(look="is_done")
     def on_turn(

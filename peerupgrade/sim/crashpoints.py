@@ -23,14 +23,14 @@ _WRITES = (
     requests.Claim,
     requests.Convert,
     requests.Exclude,
-    requests.MoveRecords,
+    requests.MoveDocuments,
 )
 _LOCAL = {
     effects.Persist: "persist",
     effects.Switch: "switch",
     effects.Drain: "drain",
     effects.RunHooks: "preparation",
-    effects.ConvertRecords: "codec",
+    effects.ConvertDocuments: "codec",
     effects.RunTurnStep: "turn",
 }
 
@@ -38,9 +38,13 @@ _LOCAL = {
 _LOCKS = {
     kind: f"lock {kind.__name__.lower().removesuffix('lock')}" for kind in get_args(LockRequest)
 }
+# Reports of the simulator show these names, so a renamed request keeps its released name.
+_WRITE_NAMES: dict[type, str] = {kind: kind.__name__.lower() for kind in _WRITES} | {
+    requests.MoveDocuments: "moverecords"
+}
 DEEDS = (
     *_LOCAL.values(),
-    *(kind.__name__.lower() for kind in _WRITES),
+    *_WRITE_NAMES.values(),
     *(f"commit {kind}" for kind in DecisionKind),
     *_LOCKS.values(),
 )
@@ -62,7 +66,7 @@ def stored_deed(request: requests.Request) -> str:
     """Return the name of what a request to the store changes."""
     if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
-    return type(request).__name__.lower() if isinstance(request, _WRITES) else ""
+    return _WRITE_NAMES.get(type(request), "")
 
 
 def lock_deed(request: LockRequest) -> str:

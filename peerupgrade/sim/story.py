@@ -33,7 +33,7 @@ def outcome(request: requests.Request, reply: Reply) -> str:
             return f"may not commit {kind!r}: {type(reply).__name__.lower()}"
         case _, Refused(rule=rule):
             return f"is refused {type(request).__name__.lower()}: {rule}"
-        case requests.SaveStep(phase=phase, version=version, done=done, total=total), _:
+        case requests.SaveHook(phase=phase, version=version, done=done, total=total), _:
             answer = type(reply).__name__.lower()
             return f"saves step {phase} {version}, {done} of {total}: {answer}"
         case (

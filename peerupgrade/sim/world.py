@@ -15,7 +15,7 @@ from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.replies import Done, Failed, Reply
-from peerupgrade.core.messages.requests import MoveRecords, Request
+from peerupgrade.core.messages.requests import MoveDocuments, Request
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import MastershipConfig, NodeCore
@@ -157,7 +157,7 @@ class World(Kernel):
                 | effects.Drain()
                 | effects.RunHooks()
                 | effects.StopHooks()
-                | effects.ConvertRecords()
+                | effects.ConvertDocuments()
             ):
                 self._in_application(machine, effect)
             case (
@@ -190,7 +190,7 @@ class World(Kernel):
         | effects.Drain
         | effects.RunHooks
         | effects.StopHooks
-        | effects.ConvertRecords,
+        | effects.ConvertDocuments,
     ) -> None:
         match effect:
             case effects.Switch():
@@ -201,7 +201,7 @@ class World(Kernel):
                 self.hooks.begin(machine, effect)
             case effects.StopHooks():
                 pass  # the worst that an application can do is to continue
-            case effects.ConvertRecords():
+            case effects.ConvertDocuments():
                 self.application.convert(machine, effect)
 
     def _on_machine(
@@ -275,7 +275,7 @@ class World(Kernel):
         """
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
-        assert not isinstance(request, MoveRecords)  # its parts are requests of their own
+        assert not isinstance(request, MoveDocuments)  # its parts are requests of their own
         before = store.state.record
         reply, messages = store.execute(request, self.agenda.now_s)
         if self.tracing:

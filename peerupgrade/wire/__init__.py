@@ -9,6 +9,7 @@ from peerupgrade.wire.fields import (
     RecordChange,
     broadcast_from_text,
     broadcast_to_text,
+    hook_from_fields,
     member_from_fields,
     member_to_fields,
     persisted_from_bytes,
@@ -17,7 +18,6 @@ from peerupgrade.wire.fields import (
     record_to_fields,
     request_to_fields,
     slot_from_fields,
-    step_from_fields,
     tombstone_from_fields,
 )
 
@@ -26,6 +26,7 @@ __all__ = [
     "RecordChange",
     "broadcast_from_text",
     "broadcast_to_text",
+    "hook_from_fields",
     "member_from_fields",
     "member_to_fields",
     "persisted_from_bytes",
@@ -34,6 +35,5 @@ __all__ = [
     "record_to_fields",
     "request_to_fields",
     "slot_from_fields",
-    "step_from_fields",
     "tombstone_from_fields",
 ]

@@ -21,7 +21,7 @@ from msgspec import Struct
 from peerupgrade.core.messages import broadcasts
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Request
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
@@ -122,13 +122,13 @@ def slot_from_fields(fields: Mapping[str, str]) -> Slot:
     return _from_fields(Slot, fields)
 
 
-def step_from_fields(fields: Mapping[str, str]) -> StepState:
+def hook_from_fields(fields: Mapping[str, str]) -> HookState:
     """Read the progress of a step, which a script has written.
 
     Raises:
         DataError: as for the record.
     """
-    return _from_fields(StepState, fields)
+    return _from_fields(HookState, fields)
 
 
 def request_to_fields(request: Request) -> _Fields:

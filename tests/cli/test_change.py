@@ -19,7 +19,7 @@ from peerupgrade.core.messages.requests import (
     TakeSlot,
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
-from peerupgrade.core.model.hooks import StepPhase, StepState
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.errors import ExitCode, RefusedError
 from tests.support.values import replace
 
@@ -99,7 +99,7 @@ def test_shared_data_that_is_finished_has_no_bar(run, node):
 
 def test_steps_are_shown_with_a_bar_their_end_and_why_they_failed(run, node):
     record = replace(RECORD, floor=V2)
-    half = StepState(StepPhase.BEFORE, V2, "fill", done=5, total=10, started_at_ms=NOW_MS - 30_000)
+    half = HookState(HookPhase.BEFORE, V2, "fill", done=5, total=10, started_at_ms=NOW_MS - 30_000)
     snapshot = replace(node.the_report.snapshot, record=record, steps={half.key: half})
     node.the_report = replace(node.the_report, snapshot=snapshot)
     bar = "2.0 fill: [##########..........] 50%"

@@ -23,7 +23,7 @@ from peerupgrade.cli.change import downgrade, upgrade
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.collections import CollectionView, Parked
-from peerupgrade.core.model.hooks import StepPhase, StepState
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.rollout import (
     EndedRollout,
@@ -52,7 +52,7 @@ ROLLOUT = Rollout(
     cause="n1: 503",
 )
 FAILED = TurnProgress("4.13", V2, V("1.0"), TurnStep.INSTALL, TurnState.FAILED, note="no room")
-HALF = StepState(StepPhase.BEFORE, V2, "fill", done=5, total=10, started_at_ms=NOW_MS - 30_000)
+HALF = HookState(HookPhase.BEFORE, V2, "fill", done=5, total=10, started_at_ms=NOW_MS - 30_000)
 NOTES = CollectionView(
     {"0.9": 1, "1.0": 2}, {"monday": Parked("0.9", "no date", NOW_MS)}, 1, "n1", 2, NOW_MS - 60_000
 )

@@ -171,7 +171,7 @@ def _unordered(reply):
     if isinstance(reply, SeedsFound):
         return SeedsFound  # a sample of the members
     if isinstance(reply, Share):
-        return replace(reply, records=dict(reply.records))
+        return replace(reply, documents=dict(reply.documents))
     return reply
 
 

@@ -42,7 +42,7 @@ from peerupgrade.core.messages.requests import (
     Resolve,
     Scan,
     SetHold,
-    StoredRecord,
+    StoredDocument,
     Write,
 )
 from peerupgrade.core.model.holds import Hold
@@ -82,7 +82,7 @@ class Stage(base.Stage):
         for name, collection in self.state.collections.items():
             assert await self.scanned(name) == {
                 key: _no_time(one)
-                for key, one in collection.records.items()
+                for key, one in collection.documents.items()
                 if not 0 < one.expires_at_ms <= base.clock_ms()
             }
         return expected
@@ -92,7 +92,7 @@ class Stage(base.Stage):
         found, cursor = {}, ""
         while cursor != "0":
             page = await self.side.store.call(Scan(name, cursor or "0", 100))
-            found |= {key: _no_time(one) for key, one in page.records}
+            found |= {key: _no_time(one) for key, one in page.documents}
             cursor = page.cursor
         return found
 
@@ -106,9 +106,9 @@ class Stage(base.Stage):
         """As if their time had passed."""
         for state in self.states():
             notes = state.collections["notes"]
-            for key, one in notes.records.items():
+            for key, one in notes.documents.items():
                 if one.expires_at_ms:
-                    notes.records[key] = replace(one, expires_at_ms=1)
+                    notes.documents[key] = replace(one, expires_at_ms=1)
         if isinstance(self.side, MemorySide):
             return
         raw, keys = self.side.raw, self.side.keys
@@ -141,7 +141,7 @@ def _comparable(value):
     if isinstance(value, NoShare):
         return replace(value, wait_ms=round(value.wait_ms / 1000))
     if isinstance(value, Share | Scanned):
-        return replace(value, records=tuple(sorted(value.records, key=lambda pair: pair[0])))
+        return replace(value, documents=tuple(sorted(value.documents, key=lambda pair: pair[0])))
     return value
 
 
@@ -180,7 +180,7 @@ class TestWrite:
         assert await stage.write(put("k", b"\n\0\xff"), put("l")) == Written((1, 2))
         assert counts(stage) == {"1.0": 2}
         fetched = await stage.call(Fetch("notes", ("k", "nothing")))
-        assert fetched == Fetched((StoredRecord("1.0", 1, b"\n\0\xff"), None))
+        assert fetched == Fetched((StoredDocument("1.0", 1, b"\n\0\xff"), None))
         assert await stage.write(Delete("k"), Delete("nothing")) == Written((0, 0))
         assert await stage.call(Fetch("notes", ("k",))) == Fetched((None,))
         assert counts(stage) == {"1.0": 1}
@@ -349,17 +349,17 @@ class TestConvert:
         await stage.write(put("k", ttl_ms=HOUR_MS), put("l"))
         await raised(stage)
         share = await convert(stage, Share)
-        assert (share.start, share.end, len(share.records)) == ("0", "0", 2)
-        work = [done(record, key) for key, record in share.records]
+        assert (share.start, share.end, len(share.documents)) == ("0", "0", 2)
+        work = [done(record, key) for key, record in share.documents]
         assert await convert(stage, NoShare, *work, share_start="0", share_end="0") == NoShare(
             "done"
         )
         assert counts(stage) == {"2.0": 2}
-        (record,) = (await stage.call(Fetch("notes", ("l",)))).records
-        assert record == StoredRecord("2.0", 2, b"new")
-        again = [done(record, key, b"newer") for key, record in share.records]
+        (record,) = (await stage.call(Fetch("notes", ("l",)))).documents
+        assert record == StoredDocument("2.0", 2, b"new")
+        again = [done(record, key, b"newer") for key, record in share.documents]
         await convert(stage, NoShare, *again)
-        assert (await stage.call(Fetch("notes", ("l",)))).records == (record,)
+        assert (await stage.call(Fetch("notes", ("l",)))).documents == (record,)
         assert stage.state.collections["notes"].checkpoint.converted == 2
 
     @pytest.mark.asyncio
@@ -368,10 +368,10 @@ class TestConvert:
         await raised(stage)
         share = await convert(stage, Share)
         await stage.write(put("k", b"mine", "2.0"), Delete("l"))
-        work = [done(record, key) for key, record in share.records]
+        work = [done(record, key) for key, record in share.documents]
         await convert(stage, NoShare, *work, share_start="0", share_end="0")
         fetched = await stage.call(Fetch("notes", ("k", "l")))
-        assert [one and one.payload for one in fetched.records] == [b"mine", None]
+        assert [one and one.payload for one in fetched.documents] == [b"mine", None]
 
     @pytest.mark.asyncio
     async def test_one_converter_at_a_time(self, stage):
@@ -384,7 +384,7 @@ class TestConvert:
         assert 0 < taken.wait_ms <= 3000
         await stage.let_share_end()
         await convert(stage, Share, node_id="b")
-        late = [done(record, key) for key, record in share.records]
+        late = [done(record, key) for key, record in share.documents]
         await convert(
             stage, NoShare, *late, share_start="0", share_end="0"
         )  # what it has done counts
@@ -396,7 +396,7 @@ class TestConvert:
         await stage.write(put("k"), put("l"), put("m"))
         await raised(stage)
         share = await convert(stage, Share)
-        work = [done(record, key, error="why") for key, record in share.records]
+        work = [done(record, key, error="why") for key, record in share.documents]
         assert await convert(stage, NoShare, *work, share_start="0", share_end="0") == NoShare(
             "done"
         )
@@ -407,8 +407,8 @@ class TestConvert:
         assert await stage.call(Resolve("notes", "m", "skip", "ann")) == Resolved(0)
         await told(stage, Resolve("notes", "", "retry", "ann"), Resolved)
         again = await convert(stage, Share)
-        assert [key for key, _ in again.records] == ["l"]
-        work = [done(record, key, error="why") for key, record in again.records]
+        assert [key for key, _ in again.documents] == ["l"]
+        work = [done(record, key, error="why") for key, record in again.documents]
         await convert(stage, NoShare, *work)
         await told(stage, Resolve("notes", "l", "delete", "ann"), Resolved)
         assert counts(stage) == {"2.0": 1}
@@ -420,7 +420,7 @@ class TestConvert:
         await stage.write(*(put(f"k{n}") for n in range(number)))
         await raised(stage)
         notes = stage.state.collections["notes"]
-        work = [done(one, key, error="why") for key, one in notes.records.items()]
+        work = [done(one, key, error="why") for key, one in notes.documents.items()]
         assert await convert(stage, NoShare, *work) == NoShare("full")
         assert len(notes.parked) == converting.PARKED_MAX
 
@@ -433,7 +433,7 @@ class TestConvert:
         if not isinstance(stage.side, MemorySide):
             await stage.side.raw.hset(stage.side.keys.data("notes")[1], "count 1.0", "5")
         share = await convert(stage, Share)
-        assert share.records == ()
+        assert share.documents == ()
         await convert(stage, NoShare, share_start=share.start, share_end=share.end)
         assert counts(stage) == {"2.0": 1}
 
@@ -445,12 +445,12 @@ class TestConvert:
         ask = Convert(origin(stage), "notes", "2.0", count=100)
         store = stage.side.store  # cursors are each store's own, so there is nothing to compare
         first = await store.call(ask)
-        assert 0 < len(first.records) < number
+        assert 0 < len(first.documents) < number
         assert await store.call(ask) == first
         rounds, share, stopped_at = 0, first, first.start
         while isinstance(share, Share):
             assert share.start == stopped_at
-            work = tuple(done(record, key) for key, record in share.records)
+            work = tuple(done(record, key) for key, record in share.documents)
             rounds, stopped_at = rounds + 1, share.end
             share = await store.call(
                 replace(ask, share_start=share.start, share_end=share.end, results=work)
@@ -570,7 +570,7 @@ class Sequence(sequences.Sequence):
     async def convert(self):
         share = self.share if self.draw(st.booleans()) else None
         fails = self.draw(st.sampled_from(["", "", "why"]))
-        work = [done(one, key, error=fails) for key, one in share.records] if share else []
+        work = [done(one, key, error=fails) for key, one in share.documents] if share else []
         request = Convert(
             self.origin(),
             "notes",

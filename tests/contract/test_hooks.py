@@ -5,7 +5,7 @@ import pytest_asyncio
 
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Unverified
-from peerupgrade.core.messages.requests import Claim, SaveStep, SetHold
+from peerupgrade.core.messages.requests import Claim, SaveHook, SetHold
 from tests.contract import stage as base
 from tests.contract.stage import HOUR_MS, V1, V2, V3, V11, admit, commit, formed, told
 
@@ -21,7 +21,7 @@ async def stage(place, name):
 
 def save(stage, phase="before", version=V2, *, name="fill", number=1, epoch=0, **rest):
     given = {"token": "m1", "checkpoint": '{"at":"\u00e9"}', "done": 1, "total": 3} | rest
-    return SaveStep(
+    return SaveHook(
         given.pop("token"),
         stage.state.record.epoch + epoch,
         phase,

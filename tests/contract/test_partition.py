@@ -43,7 +43,7 @@ from peerupgrade.core.messages.requests import (
     Remove,
     Resolve,
     Scan,
-    StoredRecord,
+    StoredDocument,
     Write,
 )
 from peerupgrade.core.model.record import ClusterRecord, Downgrade, Repartition
@@ -238,16 +238,16 @@ class TestMove:
 
     async def copy(self, partition, **records):
         copies = tuple(
-            (key, found and StoredRecord("1.0", *found)) for key, found in records.items()
+            (key, found and StoredDocument("1.0", *found)) for key, found in records.items()
         )
         return await partition.call(Import("notes", 2, copies))
 
     async def has(self, partition, **payloads):
         reply = await partition.call(Fetch("notes", tuple(payloads)))
-        assert [one and one.payload for one in reply.records] == list(payloads.values())
+        assert [one and one.payload for one in reply.documents] == list(payloads.values())
         page = await partition.store.call(Scan("notes", "0", 100, expired=True))
-        expected = partition.state.collections["notes"].records
-        assert dict(page.records) == expected
+        expected = partition.state.collections["notes"].documents
+        assert dict(page.documents) == expected
 
     async def test_writes_name_the_layout(self, partition):
         await self.fenced(partition)
@@ -283,7 +283,7 @@ class TestMove:
         await self.fenced(partition, ENDED)
         assert await self.copy(partition, k=(5, b"old")) == Stale("layout")
         await self.write(partition, Put("m", "1.0", b"y"))
-        assert set(partition.state.collections["notes"].records) == {"m"}
+        assert set(partition.state.collections["notes"].documents) == {"m"}
         await self.has(partition, k=None, l=None, m=b"y")
 
     async def test_copied_records_are_removed(self, partition):

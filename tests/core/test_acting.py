@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from peerupgrade.core.explain.why import without_false_alarms
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import Job, StepPhase
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -141,7 +141,7 @@ def test_before_steps_run_between_the_floor_and_the_raise():
     raising = record(floor=V("2.0"), floor_revision=10, upgrade=UPGRADE)
     view = snapshot(raising, member("a", "2.0"))
     assert decide(view, hooks=True) is None
-    done = decide(view, hooks=True, hooks_done=Job(StepPhase.BEFORE, V("1.0"), V("2.0")))
+    done = decide(view, hooks=True, hooks_done=Job(HookPhase.BEFORE, V("1.0"), V("2.0")))
     assert done.kind is DecisionKind.PREPARED
     committed = snapshot(done.record, member("a", "2.0"))
     assert decide(committed).kind is DecisionKind.RAISED

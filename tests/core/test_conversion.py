@@ -5,10 +5,10 @@ import pytest
 from peerupgrade.core.data.converter import Converter
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.data.progress import conversion_progress, target_format
-from peerupgrade.core.messages.effects import CallStore, ConvertRecords, SetTimer
+from peerupgrade.core.messages.effects import CallStore, ConvertDocuments, SetTimer
 from peerupgrade.core.messages.inputs import ObservedLatency
 from peerupgrade.core.messages.replies import NoShare, Share
-from peerupgrade.core.messages.requests import Conversion, Origin, StoredRecord
+from peerupgrade.core.messages.requests import Conversion, Origin, StoredDocument
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
@@ -21,7 +21,7 @@ from tests.support.values import replace
 
 NOTES = {"notes": (V("1.0"), V("2.0"))}
 SETTLED = record("2.0", data=V("1.0"), raised_revision=8, settled_revision=8)
-OLD = StoredRecord("1.0", 7, b"old")
+OLD = StoredDocument("1.0", 7, b"old")
 DONE = (Conversion("k", "1.0", 7, b"new"),)
 REST = ObservedLatency(0.001, 0.001)
 
@@ -81,7 +81,7 @@ def test_a_converted_share_is_returned_with_the_next_request():
     machine = Machine()
     machine.reconcile()
     (work,) = machine.reply(Share("0", "9", (("k", OLD),)))
-    assert work == ConvertRecords("notes", "2.0", (("k", OLD),), machine.call)
+    assert work == ConvertDocuments("notes", "2.0", (("k", OLD),), machine.call)
     (ask,) = machine.converted()
     assert (ask.request.share_start, ask.request.share_end, ask.request.results) == ("0", "9", DONE)
 
@@ -102,7 +102,7 @@ def test_a_record_older_than_the_data_version_is_tried_although_no_member_need_r
     machine = Machine(formats={"notes": (V("1.5"), V("2.0"))})
     machine.reconcile(replace(SETTLED, data=V("1.5")))
     (work,) = machine.reply(Share("0", "9", (("k", OLD),)))
-    assert work == ConvertRecords("notes", "2.0", (("k", OLD),), machine.call)
+    assert work == ConvertDocuments("notes", "2.0", (("k", OLD),), machine.call)
 
 
 def test_an_empty_share_only_advances_the_checkpoint():
@@ -121,7 +121,7 @@ def test_it_pauses_as_the_pace_requires():
     assert isinstance(timer, SetTimer)
     assert timer.at_s > 1.0
     (work,) = machine.core.resume(timer.at_s)
-    assert isinstance(work, ConvertRecords)
+    assert isinstance(work, ConvertDocuments)
 
 
 def test_collections_are_converted_in_turn_and_checked_again():

@@ -14,7 +14,7 @@ NOT_A_NODES = (
     *get_args(requests.OperatorRequest),
     requests.Resolve,
     requests.Write,
-    requests.SaveStep,
+    requests.SaveHook,
     requests.Fence,
     requests.Import,
     requests.Remove,

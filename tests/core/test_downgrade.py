@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import StepPhase, StepState
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.record import Downgrade, UpgradeInProgress, is_ahead
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -46,7 +46,7 @@ def rules(found):
         (view(counts=[("1.0", 1), ("2.0", 1)]), "newer_records"),
         (view(counts=[("what is this", 1)]), "newer_records"),
         (view(member("a", "2.0", steps={"migration": (V("2.0"),)})), "step_has_run"),
-        (view(steps=[StepState(StepPhase.BEFORE, V("2.0"), "widen")]), "step_has_run"),
+        (view(steps=[HookState(HookPhase.BEFORE, V("2.0"), "widen")]), "step_has_run"),
     ],
 )
 def test_obstacles(now, rule):
@@ -60,7 +60,7 @@ def test_obstacles(now, rule):
 
 
 def test_steps_of_other_versions_and_readable_records_are_no_obstacles():
-    steps = [StepState(StepPhase.BEFORE, V("1.0"), "widen")]
+    steps = [HookState(HookPhase.BEFORE, V("1.0"), "widen")]
     assert obstacles(view(steps=steps, counts=[("0.9", 1), ("1.0", 1)]), V("1.0")) == []
 
 
@@ -75,7 +75,7 @@ def test_steps_of_other_versions_and_readable_records_are_no_obstacles():
 )
 def test_only_a_command_that_has_migrated_for_good_is_an_obstacle(phase, name, checkpoint, forbids):
     agent = member("a", "2.0", steps=dict.fromkeys((phase, f"{phase}_command"), (V("2.0"),)))
-    ran = StepState(phase, V("2.0"), name, checkpoint, finished=True)
+    ran = HookState(phase, V("2.0"), name, checkpoint, finished=True)
     assert bool(obstacles(view(agent, steps=[ran]), V("1.0"))) == forbids
 
 

@@ -5,9 +5,9 @@ import pytest
 from peerupgrade.core.data.progress import due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks, StopHooks
 from peerupgrade.core.messages.replies import Done, View
-from peerupgrade.core.messages.requests import SaveStep
+from peerupgrade.core.messages.requests import SaveHook
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import Job, StepPhase, StepState
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -18,10 +18,10 @@ from tests.core.test_master import began, read, requested
 from tests.support.values import replace
 
 HAS = {"before": (V("2.0"),), "migration": (V("2.0"),)}
-STEPS = {StepPhase.BEFORE: frozenset({V("2.0")}), StepPhase.MIGRATION: frozenset({V("2.0")})}
-BEFORE = Job(StepPhase.BEFORE, V("1.0"), V("2.0"))
+STEPS = {HookPhase.BEFORE: frozenset({V("2.0")}), HookPhase.MIGRATION: frozenset({V("2.0")})}
+BEFORE = Job(HookPhase.BEFORE, V("1.0"), V("2.0"))
 BEGUN = record(upgrade=UpgradeInProgress("1.0", 1))
-MIGRATION = Job(StepPhase.MIGRATION, V("1.0"), V("2.0"))
+MIGRATION = Job(HookPhase.MIGRATION, V("1.0"), V("2.0"))
 
 
 def raising(**changes):
@@ -42,9 +42,9 @@ def at(the_record, *states, steps=HAS, **changes):
     return snapshot(the_record, one, steps={one.key: one for one in states}, **changes)
 
 
-def state(done=0, total=0, phase=StepPhase.BEFORE, version="2.0", **changes):
+def state(done=0, total=0, phase=HookPhase.BEFORE, version="2.0", **changes):
     began = {"started_at_ms": 990_000}
-    return StepState(phase, V(version), "fill", done=done, total=total, **(began | changes))
+    return HookState(phase, V(version), "fill", done=done, total=total, **(began | changes))
 
 
 def test_the_acting_version_rises_after_the_before_steps():
@@ -107,7 +107,7 @@ def test_migrations_stay_due_after_their_programs_have_left(others):
     assert due_hooks(view) == {V("2.0")}
     (waits,) = [one for one in all_blockers(view, 1_000_000) if one.code == "migration"]
     assert waits.remedy == "start a program that registers the hooks of 2.0"
-    finished = state(3, 3, phase=StepPhase.MIGRATION, finished=True)
+    finished = state(3, 3, phase=HookPhase.MIGRATION, finished=True)
     assert due_hooks(replace(view, steps={finished.key: finished})) == frozenset()
 
 
@@ -164,7 +164,7 @@ def test_a_master_without_the_steps_hands_over():
 
 def save(number=1, *, epoch=3, **changes):
     given = {"done": number, "total": 3, "version": V("2.0")} | changes
-    return SaveStep("token", epoch, "before", name="fill", checkpoint="1", number=number, **given)
+    return SaveHook("token", epoch, "before", name="fill", checkpoint="1", number=number, **given)
 
 
 def asked(the_state, *requests):
@@ -213,7 +213,7 @@ def test_blockers_show_the_progress_of_steps():
         at(raising(), state(5, 10, failure="no room"))
     )
     runs = ("migration", "2.0 fill", "migration 'fill' for 2.0 is running")
-    assert runs in codes(at(settled(), state(phase=StepPhase.MIGRATION)))
+    assert runs in codes(at(settled(), state(phase=HookPhase.MIGRATION)))
     finished = state(10, 10, finished=True)
     assert not any(code == "before_step" for code, *_ in codes(at(raising(), finished)))
 

@@ -215,7 +215,7 @@ def test_a_scan_reads_some_partitions_at_the_same_time(servers):
     for partition in range(PARTITIONS):
         servers.write(partition=partition)
     found = servers.call(Scan("notes", "0", 100))
-    assert ({key for key, _ in found.records}, found.cursor) == (keys, "0")
+    assert ({key for key, _ in found.documents}, found.cursor) == (keys, "0")
     servers.down = {1}
     assert isinstance(servers.call(Scan("notes", "0", 100)), Failed)
 

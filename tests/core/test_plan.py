@@ -11,7 +11,7 @@ from peerupgrade.core.messages.replies import Admitted, Refused
 from peerupgrade.core.messages.requests import Admit
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, Slot
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.rollout import EndedRollout
@@ -334,22 +334,22 @@ def test_a_cluster_without_a_possible_raise_shows_why(view, code):
 
 
 def test_steps_above_the_completed_ones_would_run():
-    steps = dict.fromkeys(StepPhase, tuple(map(V, ("1.0", "1.5", "2.0", "3.0"))))
+    steps = dict.fromkeys(HookPhase, tuple(map(V, ("1.0", "1.5", "2.0", "3.0"))))
     view = snapshot(
         record("1.5", data=V("1.0")), member("a", "3.0", steps=steps), member("b", "1.5")
     )
     assert planned(view).steps == (
-        PlannedHooks(StepPhase.BEFORE, V("2.0"), ("a",)),
-        PlannedHooks(StepPhase.MIGRATION, V("1.5"), ("a",)),
-        PlannedHooks(StepPhase.MIGRATION, V("2.0"), ("a",)),
+        PlannedHooks(HookPhase.BEFORE, V("2.0"), ("a",)),
+        PlannedHooks(HookPhase.MIGRATION, V("1.5"), ("a",)),
+        PlannedHooks(HookPhase.MIGRATION, V("2.0"), ("a",)),
     )
 
 
 def test_completed_before_steps_do_not_run_again():
-    both = dict.fromkeys(StepPhase, (V("2.0"),))
+    both = dict.fromkeys(HookPhase, (V("2.0"),))
     raising = record(floor=V("2.0"), prepared=V("2.0"))
     plan = planned(snapshot(raising, member("a", "2.0", steps=both)))
-    assert plan.steps == (PlannedHooks(StepPhase.MIGRATION, V("2.0"), ("a",)),)
+    assert plan.steps == (PlannedHooks(HookPhase.MIGRATION, V("2.0"), ("a",)),)
 
 
 NOTES = {"notes": (V("1.0"), V("2.0"))}

@@ -20,13 +20,13 @@ from peerupgrade.core.messages.requests import (
     Delete,
     Fetch,
     Import,
-    MoveRecords,
+    MoveDocuments,
     Origin,
     Put,
     ReadSnapshot,
     Resolve,
     Scan,
-    StoredRecord,
+    StoredDocument,
     Write,
 )
 from peerupgrade.core.model.partitions import partition_of
@@ -162,18 +162,18 @@ class Servers(MemoryCluster):
     def get(self, *keys):
         reply = self.execute(Fetch("notes", keys))
         assert isinstance(reply, Fetched)
-        return [one and one.payload for one in reply.records]
+        return [one and one.payload for one in reply.documents]
 
     def copy(self, key, payload=b"old"):
         """Let a copy arrive late at the new partition of a key."""
         place = MOVING.data_layout.place_of(key)
-        request = Import("notes", 2, ((key, StoredRecord("1.0", 1, payload)),))
+        request = Import("notes", 2, ((key, StoredDocument("1.0", 1, payload)),))
         return execute(self._partitions[place], request, 50_000, self.identity)[0]
 
     def move(self, count=100):
         """Do what the master does: reading brings the fences up to date."""
         assert isinstance(self.execute(ReadSnapshot()), SnapshotRead)
-        return self.execute(MoveRecords((("notes", "0"),), count))
+        return self.execute(MoveDocuments((("notes", "0"),), count))
 
 
 @pytest.fixture
@@ -246,7 +246,7 @@ def test_a_late_copy_replaces_nothing(servers):
     servers.put(three, b"short", ttl_ms=1)
     place = MOVING.data_layout.place_of(three)
     notes = servers._partitions[place].collections["notes"]
-    notes.records[three] = replace(notes.records[three], expires_at_ms=2)
+    notes.documents[three] = replace(notes.documents[three], expires_at_ms=2)
     servers.put(three + "{" + three + "}", b"this removes expired records at other times")
     for key in (one, two, three):
         servers.copy(key)
@@ -275,7 +275,7 @@ def test_a_record_is_removed_only_once_its_copy_is_durable(servers, monkeypatch)
 
     monkeypatch.setattr(Servers, "_answer", lagging)
     assert servers.move().parts == {"notes": ("0", 1)}  # the others are not delayed
-    assert list(servers.state.collections["notes"].records) == [KEYS[1]]
+    assert list(servers.state.collections["notes"].documents) == [KEYS[1]]
     monkeypatch.setattr(Servers, "_answer", answer)
     assert servers.move().parts == {"notes": ("0", 0)}
 
@@ -283,7 +283,7 @@ def test_a_record_is_removed_only_once_its_copy_is_durable(servers, monkeypatch)
 def test_without_any_answer_nothing_is_moved(servers, monkeypatch):
     servers.enter(MOVING)
     monkeypatch.setattr(Servers, "_answer", lambda *_: Failed("timed out"))
-    reply = servers.execute(MoveRecords((("notes", "0"),), 10))
+    reply = servers.execute(MoveDocuments((("notes", "0"),), 10))
     assert reply == Failed("timed out")
 
 
@@ -292,20 +292,20 @@ def test_a_partition_that_failed_over_goes_on_receiving_records(servers):
     servers.execute(ReadSnapshot())
     state = servers._partitions[MOVING.data_layout.place_of(KEYS[0])]
     state.record = replace(state.record, identity="before")
-    request = MoveRecords((("notes", "0"),), 100)
+    request = MoveDocuments((("notes", "0"),), 100)
     assert servers.execute(request).parts == {"notes": ("0", 1)}
     assert servers.execute(request).parts == {"notes": ("0", 0)}
 
 
 def test_a_scan_finds_every_record_although_the_layout_changes(servers):
     page = servers.execute(Scan("notes", "0", 1))
-    found = {key for key, _ in page.records}
+    found = {key for key, _ in page.documents}
     servers.enter(MOVING)
     servers.move()
     servers.enter(ENDED)
     while page.cursor != "0":
         page = servers.execute(Scan("notes", page.cursor, 1))
-        found |= {key for key, _ in page.records}
+        found |= {key for key, _ in page.documents}
     assert found == set(KEYS.values())
 
 

@@ -41,7 +41,7 @@ def put(state, key, format_="2.0", raised=8, origin=ORIGIN):
 
 def convert(state, share=None, *, payload=b"converted", count=2):
     done = (
-        tuple(Conversion(key, one.format, one.stamp, payload) for key, one in share.records)
+        tuple(Conversion(key, one.format, one.stamp, payload) for key, one in share.documents)
         if share
         else ()
     )
@@ -50,7 +50,7 @@ def convert(state, share=None, *, payload=b"converted", count=2):
 
 
 def formats(state):
-    return {key: one.format for key, one in state.collections["notes"].records.items()}
+    return {key: one.format for key, one in state.collections["notes"].documents.items()}
 
 
 def test_a_write_under_an_older_acting_version_is_refused(state):
@@ -68,7 +68,7 @@ def test_a_record_written_in_the_meantime_is_not_converted(state):
     put(state, "x")
     put(state, "x", "1.0")  # even if it is in the format in which it was read
     convert(state, share)
-    assert state.collections["notes"].records["x"].payload == b"new"
+    assert state.collections["notes"].documents["x"].payload == b"new"
 
 
 def test_nothing_is_converted_before_all_members_have_settled(state):
@@ -80,7 +80,7 @@ def test_the_checkpoint_advances_with_the_work(state):
     """Whoever took a share and died has converted nothing: its successor gets it again."""
     first = convert(state)
     assert isinstance(first, Share)
-    assert [key for key, _ in convert(state).records] == [key for key, _ in first.records]
+    assert [key for key, _ in convert(state).documents] == [key for key, _ in first.documents]
     while isinstance(first, Share):
         first = convert(state, first)
     assert first == NoShare("done")

@@ -177,7 +177,7 @@ async def test_an_upgrade_converts_every_record(cluster):
     report = await node.operations.report()
     assert report.snapshot.collections["notes"].counts == {"2.0": 501}
     raw = await node._started.ports.store.call(Scan("notes", "0", 10_000))
-    assert {record.format for _, record in raw.records} == {"2.0"}
+    assert {record.format for _, record in raw.documents} == {"2.0"}
     record = await node.collection("notes").get("kept")
     assert (record.value, record.stamp) == (note("as it was"), kept)
     assert {one.code for one in report.blockers} <= {"no_master"}  # on a busy machine
@@ -345,7 +345,7 @@ async def test_large_records_are_read_and_converted_in_small_pages(cluster, monk
     pages, cursor = [], "0"
     while cursor != "0" or not pages:
         reply = await data.call(Scan("notes", cursor, 500))
-        pages.append(len(reply.records))
+        pages.append(len(reply.documents))
         cursor = reply.cursor
     assert sum(pages) >= 600
     assert max(pages[1:]) < 30  # the first one shows how large they are

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.messages.requests import StoredRecord
+from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.data.formats import Formats
 from peerupgrade.errors import ConfigError, DataError
@@ -23,7 +23,7 @@ def three():
 
 
 def stored(formats, value, given, wanted):
-    return StoredRecord(wanted, 1, formats.encode(value, given, wanted))
+    return StoredDocument(wanted, 1, formats.encode(value, given, wanted))
 
 
 @pytest.mark.parametrize("wanted", ["1.0", "2.0", "3.0"])
@@ -33,7 +33,7 @@ def test_every_format_is_written_from_every_other_and_read_as_the_newest(wanted,
     record = stored(formats, value, given, wanted)
     assert formats.decode(record) == ("x",)
     done = formats.convert("k", record, "3.0")
-    assert (done.error, formats.decode(StoredRecord("3.0", 1, done.payload))) == ("", ("x",))
+    assert (done.error, formats.decode(StoredDocument("3.0", 1, done.payload))) == ("", ("x",))
 
 
 def test_the_format_of_an_operating_version():
@@ -49,8 +49,10 @@ def test_failures_are_reported_and_not_raised():
     done = formats.convert("k", stored(formats, 5, "1.0", "1.0"), "2.0")
     assert (done.key, done.stamp, done.payload) == ("k", 1, b"")
     assert done.error == "AttributeError: 'int' object has no attribute 'upper'"
-    assert "not valid msgpack" in formats.convert("k", StoredRecord("1.0", 1, b"\xc1"), "2.0").error
-    unknown = formats.convert("k", StoredRecord("0.5", 1, b""), "2.0").error
+    assert (
+        "not valid msgpack" in formats.convert("k", StoredDocument("1.0", 1, b"\xc1"), "2.0").error
+    )
+    unknown = formats.convert("k", StoredDocument("0.5", 1, b""), "2.0").error
     assert "format 0.5 of 'notes' is not registered; known formats: 1.0, 2.0" in unknown
 
 

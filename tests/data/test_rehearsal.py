@@ -73,7 +73,7 @@ async def only_versions_block(cluster, *names):
 
 async def stored(node):
     reply = await node._started.ports.store.call(Scan("notes", "0", 10_000))
-    return sorted(reply.records)
+    return sorted(reply.documents)
 
 
 async def test_a_sample_comes_from_the_partitions(cluster, rehearse):

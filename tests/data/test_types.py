@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pytest
 
-from peerupgrade.core.messages.requests import StoredRecord
+from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.data import types
 from peerupgrade.data.formats import Formats
 from peerupgrade.runtime import node as node_module
@@ -60,7 +60,7 @@ def test_older_releases_get_no_large_integers(value):
 def test_codecs_of_the_application_get_plain_values():
     formats = Formats("days")
     formats.register("1.0", None, date.fromisoformat, None, None)
-    assert formats.decode(StoredRecord("1.0", 1, formats.encode(DAY, None, "1.0"))) == DAY
+    assert formats.decode(StoredDocument("1.0", 1, formats.encode(DAY, None, "1.0"))) == DAY
 
 
 @dataclass

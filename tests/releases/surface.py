@@ -23,7 +23,7 @@ from peerupgrade.cli.reference import _response, _type
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
@@ -32,6 +32,7 @@ from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
 from peerupgrade.errors import ExitCode
 from peerupgrade.reading.declarations import expected
+from tests.support.formats import released_name
 
 REQUIRED, OPTIONAL = "required", "optional"
 _MODULES = (
@@ -41,7 +42,7 @@ _MODULES = (
     *(f"peerupgrade.integrations.{name}" for name in ("arq", "faststream", "prefork", "taskiq")),
 )
 # What stands in the store, in packets and on disk; a release that does not know one cannot read it.
-_WORDS = (MembershipState, HealthState, TurnStep, TurnState, StepPhase, OnUnhealthy, Condition)
+_WORDS = (MembershipState, HealthState, TurnStep, TurnState, HookPhase, OnUnhealthy, Condition)
 _SHOWN = (EventName, HistoryKind, DecisionKind, Rule)
 
 
@@ -66,7 +67,7 @@ def surface():
         },
         "variables": dict.fromkeys(_OTHER_VARIABLES, ""),
         "exit codes": {code.name: code.value for code in ExitCode},
-        "words": {kind.__name__: _words(kind) for kind in (*_WORDS, *_SHOWN)}
+        "words": {released_name(kind): _words(kind) for kind in (*_WORDS, *_SHOWN)}
         | {"Code": _words(every_code())},
         "keys in the store": _keys(),
         "python": {name: _module(import_module(name)) for name in _MODULES},

@@ -17,7 +17,7 @@ from msgspec import Struct
 from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model import levels
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
@@ -30,7 +30,7 @@ STORED = {
     "member in the store": Member,
     "tombstone in the store": Tombstone,
     "slot in the store": Slot,
-    "step in the store": StepState,
+    "step in the store": HookState,
     "persisted state": PersistedState,
 }
 for_each_release = pytest.mark.parametrize("release", WITH_FORMATS, ids=lambda path: path.name)

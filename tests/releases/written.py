@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from peerupgrade import wire
 from peerupgrade.core.messages import broadcasts, packets
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
@@ -80,7 +80,7 @@ def written():
         "member in the store": _json(wire.member_to_fields(filled(Member))),
         "tombstone in the store": _json(_to_fields(filled(Tombstone))),
         "slot in the store": _json(_to_fields(filled(Slot))),
-        "step in the store": _json(_to_fields(filled(StepState))),
+        "step in the store": _json(_to_fields(filled(HookState))),
         **{kind.__name__: _message(kind) for kind in _KINDS},
         **{
             kind.__name__: packet_to_bytes(filled(kind))

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from peerupgrade.core.messages.effects import RunHooks, StopHooks
-from peerupgrade.core.model.hooks import Job, StepPhase
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.versions import Version
 from peerupgrade.runtime.program.application import ApplicationRunner
 
@@ -38,7 +38,7 @@ async def test_a_hook_never_runs_twice_at_once_however_often_it_is_stopped_and_s
 
     application = SimpleNamespace(hooks=hooks)
     runner = ApplicationRunner(application, None, lambda _input: None, spawn)
-    run = RunHooks(Job(StepPhase.BEFORE, Version("1", "1.0"), Version("2", "2.0")), 1, "token")
+    run = RunHooks(Job(HookPhase.BEFORE, Version("1", "1.0"), Version("2", "2.0")), 1, "token")
     for _ in range(3):
         runner.perform(run)
         await asyncio.sleep(0)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.model.checks import Sample
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.reference_model import invariants
@@ -113,7 +113,7 @@ class SceneCluster(ManualCluster):
 
     def _new_node(self, host, config):
         own = self.config
-        steps = {StepPhase.BEFORE: own.before_versions}
+        steps = {HookPhase.BEFORE: own.before_versions}
         config = replace(config, steps=steps, installs=own.installs, takes_over=own.takes_over)
         config = replace(config, restarts=own.restarts, prepares=own.prepares)
         lock = MastershipConfig(own.lock_servers, own.ttl_s)

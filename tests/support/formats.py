@@ -33,7 +33,7 @@ READERS = {
     "member in the store": _fields(wire.member_from_fields),
     "tombstone in the store": _fields(wire.tombstone_from_fields),
     "slot in the store": _fields(wire.slot_from_fields),
-    "step in the store": _fields(wire.step_from_fields),
+    "step in the store": _fields(getattr(wire, "hook_from_fields", None) or wire.step_from_fields),
     "RecordChanged": wire.broadcast_from_text,
     "MemberChanged": wire.broadcast_from_text,
     "MasterHeartbeat": wire.broadcast_from_text,
@@ -53,9 +53,15 @@ READERS = {
 }
 
 
+def released_name(kind):
+    """Return the name under which the kept releases know an internal type."""
+    return {"HookState": "StepState", "HookPhase": "StepPhase"}.get(kind.__name__, kind.__name__)
+
+
 def plain(value):
     """Return a value as JSON has it, with the name of its type."""
-    return json.loads(msgspec.json.encode({"type": type(value).__name__, "value": value}))
+    name = released_name(type(value))
+    return json.loads(msgspec.json.encode({"type": name, "value": value}))
 
 
 def read_all(written):

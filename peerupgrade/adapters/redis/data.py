@@ -1,21 +1,21 @@
 """Shared data in Redis or Valkey: one hash for each collection.
 
 Theory of operation: a read is one plain command (HGET, HMGET or HSCAN), a write is one script. All
-records are in one hash instead of having their own keys, because
+documents are in one hash instead of having their own keys, because
 
 - a scan only visits this collection, and also returns the values. It can run inside a script, so
-  converted records are never sent;
-- records never disappear by themselves, so the counters of the scripts are always exact.
+  converted documents are never sent;
+- documents never disappear by themselves, so the counters of the scripts are always exact.
 
-The disadvantage is that the server does not expire records. Instead, their header has the expiry
-time: readers ignore expired records, and every write removes a few of them. Readers use the clock
+The disadvantage is that the server does not expire documents. Instead, their header has the expiry
+time: readers ignore expired documents, and every write removes a few of them. Readers use the clock
 of the store, of which they know the difference to their own.
 
 There are several connections, so that a large reply does not delay other requests. Each request
 uses the connection with the fewest pending requests. A partition has one of its server's.
 
-Requests name a number of records, but large records would make a reply too long. So fewer are read
-if the last ones were large.
+Requests name a number of documents, but large documents would make a reply too long. So fewer are
+read if the last ones were large.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ from peerupgrade.core.messages.requests import (
     Put,
     Remove,
     Scan,
-    StoredRecord,
+    StoredDocument,
     Write,
 )
 from peerupgrade.errors import DataError
@@ -69,17 +69,17 @@ _CONVERT = Script("_clock", "_server", "_prelude", "_data", "convert")
 _CONVERT_PART = Script("_clock", "_server", "_prelude", "_data", "_partition", "convert")
 _MAGIC = b"pu1"
 _HINT = "check whether another program uses the same keys"
-_MISSING = StoredRecord("", 0, b"")
+_MISSING = StoredDocument("", 0, b"")
 _CLOCK_VALID_MS = 60_000  # then the difference of the clocks is measured again
 
 _LANES = 4
 _PAGE_BYTES, _FIRST_PAGE = 2_000_000, 50
-_RECORDS = 2  # among the keys of `write`
+_DOCUMENTS = 2  # among the keys of `write`
 _START, _OF = "0", "-"  # a cursor is the start, or a number and the process that it belongs to
 _RUN_ID = re.compile(r"run_id:(\w+)")
 
 
-RecordRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
+DocumentRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
 
 
 @dataclass(slots=True)
@@ -128,9 +128,9 @@ class RedisData:
         self._clock = _StoreClock()
         self._key_names: dict[str, tuple[bytes, ...]] = {}  # bytes are packed faster than text
         self._processes = WeakKeyDictionary[Line, str]()
-        self._page_max: dict[str, int] = {}  # records of each collection that are read at once
+        self._page_max: dict[str, int] = {}  # documents of each collection that are read at once
 
-    async def call(self, request: RecordRequest) -> DataReply:
+    async def call(self, request: DocumentRequest) -> DataReply:
         """Send a request, at most once.
 
         Raises:
@@ -167,7 +167,7 @@ class RedisData:
             await client.aclose()
 
     async def _fetch(self, line: Line, request: Fetch) -> Fetched:
-        name = self._keys_of(request.collection)[_RECORDS]
+        name = self._keys_of(request.collection)[_DOCUMENTS]
         if len(request.keys) == 1:
             raws = [await line.ask(b"HGET", name, request.keys[0])]
         else:
@@ -177,18 +177,20 @@ class RedisData:
         gone = (at for at, one in enumerate(there) if one is None and found[at] is not None)
         return Fetched(there, tuple(gone))
 
-    async def _unless_expired(self, line: Line, record: StoredRecord | None) -> StoredRecord | None:
-        if record is None or not record.expires_at_ms:
-            return record
-        return record if await self._clock.now_ms(line) < record.expires_at_ms else None
+    async def _unless_expired(
+        self, line: Line, document: StoredDocument | None
+    ) -> StoredDocument | None:
+        if document is None or not document.expires_at_ms:
+            return document
+        return document if await self._clock.now_ms(line) < document.expires_at_ms else None
 
     async def _scan(self, line: Line, request: Scan) -> Scanned:
-        """Read some records.
+        """Read some documents.
 
         The order of a hash belongs to the server process. So a cursor names its process, and a scan
         that meets another one, for example after a failover, begins again.
         """
-        name = self._keys_of(request.collection)[_RECORDS]
+        name = self._keys_of(request.collection)[_DOCUMENTS]
         count, process = self._page_of(request), await self._process_of(line)
         at, _, its_process = request.cursor.partition(_OF)
         if its_process != process:
@@ -198,9 +200,9 @@ class RedisData:
         found = []
         for key, raw in zip(flat[::2], flat[1::2], strict=True):
             stored = _stored(raw)
-            record = stored if request.expired else await self._unless_expired(line, stored)
-            if record is not None:
-                found.append((key.decode(), record))
+            document = stored if request.expired else await self._unless_expired(line, stored)
+            if document is not None:
+                found.append((key.decode(), document))
         following = cursor.decode()
         if following != _START:
             following += _OF + process
@@ -238,8 +240,8 @@ class RedisData:
 
     async def _import(self, line: Line, request: Import) -> DataReply:
         args: list[Arg] = [request.collection, request.layout]
-        for key, record in request.records:
-            stored = record or _MISSING
+        for key, document in request.documents:
+            stored = document or _MISSING
             args += (key, stored.format, stored.stamp, stored.expires_at_ms, stored.payload)
         answer = await line.run(_IMPORT, self._keys_of(request.collection), *args)
         if answer[0] != b"imported":
@@ -250,9 +252,9 @@ class RedisData:
     def _page_of(self, request: Scan | Convert) -> int:
         return min(request.count, self._page_max.get(request.collection, _FIRST_PAGE))
 
-    def _learn_size(self, collection: str, records: Sequence[bytes]) -> None:
-        if records:
-            size_bytes = sum(map(len, records)) / len(records)
+    def _learn_size(self, collection: str, documents: Sequence[bytes]) -> None:
+        if documents:
+            size_bytes = sum(map(len, documents)) / len(documents)
             self._page_max[collection] = max(1, round(_PAGE_BYTES / size_bytes))
 
     def _keys_of(self, collection: str) -> tuple[bytes, ...]:
@@ -286,11 +288,11 @@ class RedisData:
         match answer:
             case [b"share", at, then, *flat]:
                 self._learn_size(request.collection, flat[1::2])
-                records = tuple(
+                documents = tuple(
                     (key.decode(), _stored(raw))
                     for key, raw in zip(flat[::2], flat[1::2], strict=True)
                 )
-                return Share(at.decode(), then.decode(), records)
+                return Share(at.decode(), then.decode(), documents)
             case [b"no_share", why, wait_ms]:
                 return NoShare(why.decode(), wait_ms)
             case [b"not_now"]:
@@ -310,13 +312,13 @@ def _refusal(answer: Sequence[Any]) -> Stale:
     return Stale(answer[1].decode())
 
 
-def _stored(raw: bytes) -> StoredRecord:
+def _stored(raw: bytes) -> StoredDocument:
     header, _, payload = raw.partition(b"\n")
     try:
         magic, format_, stamp, expires_at_ms = header.split(b" ")
-        record = StoredRecord(format_.decode(), int(stamp), payload, int(expires_at_ms))
+        document = StoredDocument(format_.decode(), int(stamp), payload, int(expires_at_ms))
     except ValueError:
         magic = b""
     if magic != _MAGIC:
         raise DataError(f"a record starts with {raw[:40]!r}", hint=_HINT)
-    return record
+    return document

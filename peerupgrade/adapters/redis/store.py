@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.connect import RedisLink
-from peerupgrade.adapters.redis.data import RecordRequest, RedisData
+from peerupgrade.adapters.redis.data import DocumentRequest, RedisData
 from peerupgrade.adapters.redis.errors import MovingError
 from peerupgrade.adapters.redis.first_format import convert_first_format
 from peerupgrade.adapters.redis.keys import Keys
@@ -68,7 +68,7 @@ from peerupgrade.core.messages.requests import (
     Report,
     Request,
     Resolve,
-    SaveStep,
+    SaveHook,
     SetBake,
     SetDowngrade,
     SetFreezes,
@@ -87,12 +87,12 @@ from peerupgrade.wire import (
     RecordChange,
     broadcast_from_text,
     broadcast_to_text,
+    hook_from_fields,
     member_from_fields,
     record_from_fields,
     record_to_fields,
     request_to_fields,
     slot_from_fields,
-    step_from_fields,
     tombstone_from_fields,
 )
 from peerupgrade.wire.record_changes import mark_of, rollout_change, with_known
@@ -241,7 +241,7 @@ class RedisStore:
                 return Failed.from_error(error)
 
     async def _call_once(self, request: Request) -> Reply:
-        if isinstance(request, RecordRequest):
+        if isinstance(request, DocumentRequest):
             return await self._data.call(request)
         if isinstance(request, _DURABLE):
             async with self._writing:
@@ -322,7 +322,7 @@ class RedisStore:
             names += (keys.collections, keys.steps)
         elif isinstance(request, Commit):
             names.append(keys.collections)
-        elif isinstance(request, SaveStep):
+        elif isinstance(request, SaveHook):
             names.append(keys.steps)
         known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))
@@ -502,7 +502,7 @@ def _snapshot(
             name: _collection(_map(about), _map(parked), int(skipped))
             for name, about, parked, skipped in zip(*[iter(collections)] * 4, strict=True)
         },
-        steps={key: step_from_fields(_decode(text)) for key, text in _map(steps).items()},
+        steps={key: hook_from_fields(_decode(text)) for key, text in _map(steps).items()},
         refused_commit=_refused_commit(fields.get("_refused_commit", "")),
     )
 

@@ -21,7 +21,7 @@ from peerupgrade.agent.commands.shell_text import SHELL, calls
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.config.working_directory import located, lost_directory, working_directory
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call
@@ -42,7 +42,7 @@ _WIDTH, _PROCESSOR = slice(4, 5), slice(18, 20)
 # The first line that begins with #!, behind comments or a byte order mark.
 _INTERPRETER = re.compile(rb"(?:\xef\xbb\xbf)?(?:[ \t]*(?:#(?!!)[^\n]*)?\n)*#!([^\n]*\n?)")
 _AFTER_INSTALL = frozenset(("run", "restart_command", "verify_command", "undrain_command")) | {
-    phase.command for phase in StepPhase
+    phase.command for phase in HookPhase
 }
 _AFTER_PREPARE = _AFTER_INSTALL | {"drain_command", "install_command"}
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.config.command_line import check_placeholders, command_label
-from peerupgrade.core.model.hooks import REVERSIBLE, StepPhase
+from peerupgrade.core.model.hooks import REVERSIBLE, HookPhase
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
@@ -29,7 +29,7 @@ class HookCommand:
         ConfigError: it has a misspelled placeholder.
     """
 
-    def __init__(self, phase: StepPhase, command: str) -> None:
+    def __init__(self, phase: HookPhase, command: str) -> None:
         self._setting = phase.command
         self._command = command
         self._pause_s = 0.0

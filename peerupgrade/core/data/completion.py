@@ -1,7 +1,7 @@
 """Finds out whether all shared data has been converted.
 
 Theory of operation: no message reports the progress of a conversion, so the master polls it. Once
-the counters show no older record, it has each collection scanned from start to end on one server
+the counters show no older document, it has each collection scanned from start to end on one server
 process. The data version rises after that, and after the replicas have confirmed everything that
 was written until the end of the scans (R18).
 """
@@ -17,7 +17,7 @@ from peerupgrade.core.messages.requests import Audit, ReadSnapshot
 from peerupgrade.core.model.snapshot import Snapshot
 
 POLL_S = 0.25
-_AUDIT_RECORDS = 1000
+_AUDIT_DOCUMENTS = 1000
 
 # The revision of a raise, and the server processes of the store and of all partitions.
 _Scope: TypeAlias = tuple[int, str, tuple[str, ...]]
@@ -41,7 +41,7 @@ class ConversionWatch:
         self._read_after = record.raised_revision if record is not None and settled else 0
 
     def collection_audited(self, collection: str, result: Audited) -> None:
-        """Note a collection whose scan is complete and has found no older record."""
+        """Note a collection whose scan is complete and has found no older document."""
         if result.ended and not result.older:
             self._scanned |= {collection}
 
@@ -59,7 +59,7 @@ class ConversionWatch:
         return self._read_after == _scope_of(snapshot)[0]
 
     def scanned_collections(self, snapshot: Snapshot) -> frozenset[str]:
-        """Return the collections in which a complete scan has found no older record."""
+        """Return the collections in which a complete scan has found no older document."""
         return self._scanned if self._scope == _scope_of(snapshot) else frozenset()
 
     def is_durable(self, snapshot: Snapshot) -> bool:
@@ -79,7 +79,7 @@ class ConversionWatch:
                 continue
             for part in collection.parts:
                 if part not in self._scanned:
-                    return Audit(token, epoch, part, collection.target, _AUDIT_RECORDS)
+                    return Audit(token, epoch, part, collection.target, _AUDIT_DOCUMENTS)
         return None
 
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.data.progress import format_version, target_format
-from peerupgrade.core.messages.effects import CallStore, ConvertRecords, Effect, Requester, Timer
+from peerupgrade.core.messages.effects import CallStore, ConvertDocuments, Effect, Requester, Timer
 from peerupgrade.core.messages.inputs import ObservedLatency
 from peerupgrade.core.messages.replies import Reply, Share
 from peerupgrade.core.messages.requests import Conversion, Convert, Origin
@@ -45,7 +45,7 @@ class Converter:
     formats: Mapping[str, tuple[Version, ...]]
     pace: Pace = field(default_factory=Pace)
     _origin: Origin | None = None
-    _scheme: str = ""  # the cluster's version scheme, for the formats of records
+    _scheme: str = ""  # the cluster's version scheme, for the formats of documents
     _oldest: Version | None = None  # the data version: every member can read its formats
     _targets: tuple[tuple[str, str], ...] = ()
     _queue: list[tuple[str, str]] = field(default_factory=list)
@@ -54,7 +54,7 @@ class Converter:
     _not_before_s: float = 0.0
 
     def is_due(self, record: ClusterRecord | None) -> bool:
-        """True if there may be records that this program can convert."""
+        """True if there may be documents that this program can convert."""
         return bool(self.formats) and record is not None and record.is_converting
 
     def reconcile(
@@ -106,12 +106,12 @@ class Converter:
             return self._next_collection(now)
         name, _ = self._queue[0]
         known = self.formats[split_part_name(name)[0]]
-        found = {format_version(self._scheme, record.format) for _, record in reply.records}
+        found = {format_version(self._scheme, document.format) for _, document in reply.documents}
         if any(one not in known and not self._is_forgotten(one) for one in found):
-            # Some records are newer than this program, so it leaves the collection to other nodes.
+            # Some documents are newer than this program, so it leaves the collection to others.
             self._targets = tuple(target for target in self._targets if target[0] != name)
             return self._next_collection(now)
-        if not reply.records:
+        if not reply.documents:
             return self._request_share(reply)
         self._share = reply
         if now < self._not_before_s:
@@ -121,7 +121,7 @@ class Converter:
     def _is_forgotten(self, format_: Version | None) -> bool:
         """True for a format older than the data version, which only a server that lost writes has.
 
-        No member need be able to read it. It is converted nevertheless: if that fails, the record
+        No member need be able to read it. It is converted nevertheless: if that fails, the document
         is parked, and an operator hears of it.
         """
         return format_ is not None and self._oldest is not None and format_ < self._oldest
@@ -150,7 +150,7 @@ class Converter:
     def _convert(self, share: Share) -> list[Effect]:
         name, target = self._queue[0]
         collection, _ = split_part_name(name)
-        return [ConvertRecords(collection, target, share.records, self._calls)]
+        return [ConvertDocuments(collection, target, share.documents, self._calls)]
 
     def _request_share(
         self, share: Share | None = None, done: tuple[Conversion, ...] = ()
@@ -160,7 +160,7 @@ class Converter:
             return []
         name, target = self._queue[0]
         at, then = (share.start, share.end) if share is not None else ("", "")
-        count = self.pace.share_records
+        count = self.pace.share_documents
         self._calls += 1
         request = Convert(self._origin, name, target, at, then, done, count)
         return [CallStore(Requester.CONVERSION, request, self._calls)]

@@ -1,6 +1,6 @@
-"""How the master moves records to the partitions of a new layout (R39).
+"""How the master moves documents to the partitions of a new layout (R39).
 
-Theory of operation: the store carries out each request on its own servers, so the records do not
+Theory of operation: the store carries out each request on its own servers, so the documents do not
 pass through the decisions here. These only remember how far each part of the old layout is. A new
 master starts again at the beginning, and finds less there. After each request there is a pause, so
 that the application is not slowed down much, unless the setting `conversion_pace` is `full`.
@@ -11,11 +11,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from peerupgrade.core.messages.replies import Moved
-from peerupgrade.core.messages.requests import MoveRecords
+from peerupgrade.core.messages.requests import MoveDocuments
 from peerupgrade.core.model.snapshot import Snapshot
 
 _PARTS_MAX = 16  # that one request concerns
-_RECORDS = 500  # about, for each of them
+_DOCUMENTS = 500  # about, for each of them
 _PAUSE_SHARE = 2.0  # of the duration of a request
 
 
@@ -30,13 +30,13 @@ class MoveWatch:
 
     full: bool = False
     not_before_s: float = 0.0
-    _layout: int = 0  # to which the records are moved
+    _layout: int = 0  # to which the documents are moved
     _cursors: dict[str, str] = field(default_factory=dict)  # by part of the old layout
     _empty: frozenset[str] = frozenset()
     _asked_s: float = 0.0
 
-    def next_request(self, now: float, snapshot: Snapshot) -> MoveRecords | None:
-        """Return the next request; None if all records are moved, or their number is unknown."""
+    def next_request(self, now: float, snapshot: Snapshot) -> MoveDocuments | None:
+        """Return the next request; None if all documents are moved, or their number is unknown."""
         assert snapshot.record is not None
         if self._layout != snapshot.record.layout:
             self._layout, self._cursors, self._empty = snapshot.record.layout, {}, frozenset()
@@ -45,7 +45,7 @@ class MoveWatch:
             return None
         self._asked_s = now
         parts = tuple((part, self._cursors.get(part, "0")) for part in rest[:_PARTS_MAX])
-        return MoveRecords(parts, _RECORDS)
+        return MoveDocuments(parts, _DOCUMENTS)
 
     def moved(self, now: float, reply: Moved) -> None:
         """Note the progress."""

@@ -1,8 +1,8 @@
 """Speed of a conversion, adjusted so that the application is not slowed down.
 
-Theory of operation: the rate, in records per second, grows slowly while the application's commands
-are about as fast as at rest. It is halved when they become clearly slower. The size of a share
-follows the rate, because a share blocks the event loop and the server while it is processed.
+Theory of operation: the rate, in documents per second, grows slowly while the application's
+commands are about as fast as at rest. It is halved when they become clearly slower. The size of a
+share follows the rate, because a share blocks the event loop and the server while it is processed.
 Without measurements of the application, a node converts a third of the time.
 """
 
@@ -29,13 +29,13 @@ class Pace:
     rate_per_s: float = _RATE_FIRST
 
     @property
-    def share_records(self) -> int:
-        """About how many records the next share should cover."""
+    def share_documents(self) -> int:
+        """About how many documents the next share should cover."""
         if self.full:
             return _SHARE_MAX
         return max(_SHARE_MIN, min(_SHARE_MAX, round(self.rate_per_s * _SHARE_S)))
 
-    def pause_s(self, records: int, took_s: float, latency: ObservedLatency) -> float:
+    def pause_s(self, documents: int, took_s: float, latency: ObservedLatency) -> float:
         """Return the pause after a share, from its size, its duration and the observed latency."""
         if self.full:
             return 0.0
@@ -44,4 +44,4 @@ class Pace:
         slower = latency.recent_s > latency.baseline_s * _SLOWDOWN_MAX
         rate = self.rate_per_s * (_SLOWER if slower else _FASTER)
         self.rate_per_s = max(_RATE_MIN, min(_RATE_MAX, rate))
-        return max(0.0, records / self.rate_per_s - took_s)
+        return max(0.0, documents / self.rate_per_s - took_s)

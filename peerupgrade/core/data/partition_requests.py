@@ -5,8 +5,8 @@ questions that can be asked at the same time, gets their replies, and returns th
 request. So the runtime and the simulator ask the same questions, each with its own connections.
 No question is repeated unless it certainly changed nothing.
 
-Where a record is follows from its key and the cluster record. While the number of partitions
-changes, records are in two layouts: reads look into the new one first, and writes go only there;
+Where a document is follows from its key and the cluster record. While the number of partitions
+changes, documents are in two layouts: reads look into the new one first, and writes go only there;
 see `core/raising/repartition.py`.
 """
 
@@ -48,7 +48,7 @@ from peerupgrade.core.messages.requests import (
     Fence,
     Fetch,
     Import,
-    MoveRecords,
+    MoveDocuments,
     ReadMember,
     ReadRecord,
     ReadSnapshot,
@@ -58,7 +58,7 @@ from peerupgrade.core.messages.requests import (
     Scan,
     ServerRequest,
     SetRepartition,
-    StoredRecord,
+    StoredDocument,
     Write,
 )
 from peerupgrade.core.model.partitions import Layout, Place, part_name, split_part_name
@@ -74,7 +74,7 @@ class Question(Struct, frozen=True):
     request: ServerRequest
 
 
-_SHARED_DATA = (Write, Fetch, Scan, Convert, Audit, Resolve, MoveRecords)
+_SHARED_DATA = (Write, Fetch, Scan, Convert, Audit, Resolve, MoveDocuments)
 _OF_PARTITIONS = (*_SHARED_DATA, ReadSnapshot, Exclude, SetRepartition)
 
 _PLACING_ORDER = attrgetter("verification", "layout", "revision")
@@ -106,7 +106,7 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
             return _scan(request, record or _UNKNOWN)
         case Convert() | Audit():
             return _ask_part(request, record or _UNKNOWN)
-        case MoveRecords():
+        case MoveDocuments():
             return _move(request, record or _UNKNOWN)
         case Resolve():
             return _resolve(request)
@@ -123,7 +123,7 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
 
 
 def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> ClusterRecord:
-    """Return which of two records says where shared data is.
+    """Return which of two documents says where shared data is.
 
     A store can lose its latest record. Until it was verified again, or another cluster has formed
     there, the lost one counts.
@@ -162,13 +162,13 @@ def _ask(place: Place | None, request: ServerRequest) -> Dialogue[Reply]:
     return reply
 
 
-# --- records by key -------------------------------------------------------------------------------
+# --- documents by key -----------------------------------------------------------------------------
 
 
 def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
     """Write to the current layout. A refusal can mean that there is another one now."""
     renewed: int | None = None  # the layout for which a refusal has been looked into
-    copied = set[int]()  # changes whose records were copied
+    copied = set[int]()  # changes whose documents were copied
     while not record.is_closed:
         place = _common_place(request, record.data_layout)
         if isinstance(place, Scattered):
@@ -201,12 +201,12 @@ def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
 
 
 def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
-    """Copy one record from the earlier layout, because a write depends on it."""
+    """Copy one document from the earlier layout, because a write depends on it."""
     now, earlier = record.layouts
     reply = yield from _ask(earlier.place_of(key), Fetch(request.collection, (key,)))
     if not isinstance(reply, Fetched):
         return reply
-    copies = ((key, reply.records[0]),)
+    copies = ((key, reply.documents[0]),)
     return (yield from _ask(now.place_of(key), Import(request.collection, now.number, copies)))
 
 
@@ -222,9 +222,9 @@ def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord |
 
 
 def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
-    """Look into the newest layout first, and again if a record has left the earlier one."""
+    """Look into the newest layout first, and again if a document has left the earlier one."""
     layouts = record.layouts  # mutant: R39 first
-    found: dict[str, StoredRecord | None] = {}
+    found: dict[str, StoredDocument | None] = {}
     for layout in (*layouts, *layouts[:-1]):  # mutant: R39 reads
         parts: dict[Place | None, list[str]] = {}
         for key in request.keys:
@@ -238,7 +238,7 @@ def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
         for keys, reply in zip(parts.values(), replies, strict=True):
             if not isinstance(reply, Fetched):
                 return reply
-            known = zip(keys, reply.records, strict=True)
+            known = zip(keys, reply.documents, strict=True)
             found |= {key: one for at, (key, one) in enumerate(known) if one or at in reply.expired}
     expired = (at for at, key in enumerate(request.keys) if key in found and found[key] is None)
     return Fetched(tuple(found.get(key) for key in request.keys), tuple(expired))
@@ -247,7 +247,7 @@ def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
 def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
     """Scan some places at the same time, then the next ones; those of an earlier layout first.
 
-    A record that is moved meanwhile is found in the later one.
+    A document that is moved meanwhile is found in the later one.
     """
     layouts = sorted(record.layouts, key=lambda layout: layout.number)
     at = _position(request.cursor, layouts[0], record)
@@ -256,12 +256,12 @@ def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
     replies = yield [
         Question(place, replace(request, cursor=cursor, count=count)) for place, cursor in open_
     ]
-    found: list[tuple[str, StoredRecord]] = []
+    found: list[tuple[str, StoredDocument]] = []
     following = dict.fromkeys(at.places, _COMPLETE)
     for (place, _), reply in zip(open_, replies, strict=True):
         if not isinstance(reply, Scanned):
             return reply
-        found += reply.records
+        found += reply.documents
         following[place] = _COMPLETE if reply.cursor == _START else reply.cursor
     if any(following.values()):
         return Scanned(_cursor(replace(at, cursors=tuple(following.values()))), tuple(found))
@@ -275,7 +275,7 @@ def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
 class _Position(Struct, frozen=True):
     """Where a scan is: in some places of a layout, beginning with the partition `first`.
 
-    `cursors`: one for each; `_COMPLETE` after the last record.
+    `cursors`: one for each; `_COMPLETE` after the last document.
     """
 
     layout: Layout
@@ -335,7 +335,7 @@ def _ask_part(request: Convert | Audit, record: ClusterRecord) -> Dialogue[Reply
 
 
 class _Page(Struct, frozen=True):
-    """Some records of one part, and the cursor after them."""
+    """Some documents of one part, and the cursor after them."""
 
     part: str
     collection: str
@@ -343,10 +343,10 @@ class _Page(Struct, frozen=True):
     found: Scanned
 
 
-def _move(request: MoveRecords, record: ClusterRecord) -> Dialogue[Reply]:
-    """Copy some records from each part of the earlier layout, then remove them there (R39).
+def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
+    """Copy some documents from each part of the earlier layout, then remove them there (R39).
 
-    A server that does not answer delays only its own records.
+    A server that does not answer delays only its own documents.
     """
     if not record.is_moving:
         return Failed("no records are being moved")
@@ -358,7 +358,7 @@ def _move(request: MoveRecords, record: ClusterRecord) -> Dialogue[Reply]:
             page.place,
             Remove(
                 page.collection,
-                tuple(key for key, _ in page.found.records if (page.collection, key) in copied),
+                tuple(key for key, _ in page.found.documents if (page.collection, key) in copied),
             ),
         )
         for page in pages
@@ -373,9 +373,9 @@ def _move(request: MoveRecords, record: ClusterRecord) -> Dialogue[Reply]:
 
 
 def _read_pages(
-    request: MoveRecords, earlier: Layout
+    request: MoveDocuments, earlier: Layout
 ) -> Dialogue[tuple[list[_Page], Reply | None]]:
-    """Read some records of each part; the second result is a failure, if there was one."""
+    """Read some documents of each part; the second result is a failure, if there was one."""
     parts = [(name, *_part_of(name, earlier)) for name, _ in request.parts]
     replies = yield [
         Question(place, Scan(collection, cursor, request.count, expired=True))
@@ -388,21 +388,21 @@ def _read_pages(
 
 
 def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, str]]]:
-    """Copy records to the current layout; return collection and key of those that are durable."""
-    copies: dict[tuple[str, Place | None], list[tuple[str, StoredRecord | None]]] = {}
+    """Copy documents to the current layout; return collection and key of those that are durable."""
+    copies: dict[tuple[str, Place | None], list[tuple[str, StoredDocument | None]]] = {}
     for page in pages:
-        for key, stored in page.found.records:
+        for key, stored in page.found.documents:
             copies.setdefault((page.collection, now.place_of(key)), []).append((key, stored))
     if not copies:
         return set()
     replies = yield [
-        Question(place, Import(collection, now.number, tuple(records)))
-        for (collection, place), records in copies.items()
+        Question(place, Import(collection, now.number, tuple(documents)))
+        for (collection, place), documents in copies.items()
     ]
     copied, outdated = set[tuple[str, str]](), list[Place | None]()
-    for ((collection, place), records), reply in zip(copies.items(), replies, strict=True):
+    for ((collection, place), documents), reply in zip(copies.items(), replies, strict=True):
         if isinstance(reply, Imported) and reply.durable:  # mutant: R39 removal
-            copied |= {(collection, key) for key, _ in records}
+            copied |= {(collection, key) for key, _ in documents}
         elif isinstance(reply, Stale):
             outdated.append(place)
     if outdated:  # it can have failed over
@@ -492,7 +492,7 @@ def _read_partitions(snapshot: Snapshot, record: ClusterRecord) -> Dialogue[Snap
 
 
 def _read_unmoved(snapshot: Snapshot, earlier: Layout) -> Dialogue[dict[str, int] | None]:
-    """Count the records of an earlier layout, by part; None if a server does not answer."""
+    """Count the documents of an earlier layout, by part; None if a server does not answer."""
     if earlier.is_own_store:
         return {name: sum(view.counts.values()) for name, view in snapshot.collections.items()}
     replies = yield [Question(place, ReadSnapshot()) for place in earlier.places]
@@ -558,7 +558,7 @@ def _commit(request: Commit) -> Dialogue[Reply]:
 def _announce(request: SetRepartition) -> Dialogue[Reply]:
     """Announce another layout, unless it has been used: a store can lose the record that says so.
 
-    Its partitions would keep their old records, and ignore the copies of newer ones.
+    Its partitions would keep their old documents, and ignore the copies of newer ones.
     """
     view = yield from _ask(None, ReadRecord())
     if not isinstance(view, View) or view.record is None or view.record.repartition is not None:
@@ -575,7 +575,7 @@ def _announce(request: SetRepartition) -> Dialogue[Reply]:
 
 
 def _resolve(request: Resolve) -> Dialogue[Reply]:
-    """Decide about failed records in all partitions, or in that of the key."""
+    """Decide about failed documents in all partitions, or in that of the key."""
     view = yield from _ask(None, ReadRecord())
     record = view.record if isinstance(view, View) else None
     if isinstance(view, View) and record is not None and record.repartition is not None:

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.model.hooks import Job, StepPhase, StepState
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import FormedRecord
@@ -107,7 +107,7 @@ def _progress(
 class HookProgress(Struct, frozen=True):
     """Progress of a hook that has begun; `remaining_s` is an estimate, None if unknown."""
 
-    state: StepState
+    state: HookState
     remaining_s: float | None
 
     @property
@@ -151,7 +151,7 @@ def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedReco
         (phase, version)
         for member in snapshot.members.values()
         if member.steps
-        for phase in map(str, StepPhase)
+        for phase in map(str, HookPhase)
         for version in hook_versions(member, phase)
         if record.acting < version <= record.floor
     }
@@ -180,7 +180,7 @@ def hook_versions(member: Member, phase: str) -> frozenset[Version]:
 
 def has_command(member: Member, phase: str) -> bool:
     """True if the member is an agent that can run the hook of any version in this phase."""
-    return StepPhase(phase).command in member.steps
+    return HookPhase(phase).command in member.steps
 
 
 def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
@@ -206,7 +206,7 @@ def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
     ]
 
 
-def _remaining_s(state: StepState, now_ms: int) -> float | None:
+def _remaining_s(state: HookState, now_ms: int) -> float | None:
     if not 0 < state.done <= state.total:
         return None
     took_s = max(0, now_ms - state.started_at_ms) / 1000

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from peerupgrade.core.data.progress import due_hooks, members_with_hooks
 from peerupgrade.core.messages.effects import Effect, RunHooks, StopHooks
-from peerupgrade.core.model.hooks import Job, StepPhase
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import is_raise_blocked
@@ -61,7 +61,7 @@ class DueHooks:
         effects, wanted = self.stop(), due_hooks(snapshot)
         if job is None or not wanted or job == self.finished:
             return effects
-        if job.phase is StepPhase.BEFORE and is_raise_blocked(snapshot, now_ms):
+        if job.phase is HookPhase.BEFORE and is_raise_blocked(snapshot, now_ms):
             return effects
         has_command = job.phase.command in self.available
         if not has_command and not wanted <= self.available.get(job.phase, frozenset()):

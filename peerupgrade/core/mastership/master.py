@@ -241,7 +241,7 @@ class Master:
             return []
         self._not_before_s = now + _PAUSE_S
         sentence = explained("A hook of the program has failed, and will run again", error)
-        return [Emit(EventName.STEP_FAILED, error, sentence), *self.decide(now)]
+        return [Emit(EventName.HOOK_FAILED, error, sentence), *self.decide(now)]
 
     # --- replies ----------------------------------------------------------------------------------
 
@@ -490,14 +490,14 @@ class Master:
             return [self.timers.set(Timer.DECIDE, now + POLL_S)]
         is_moving = snapshot.record is not None and snapshot.record.is_moving
         if is_moving and snapshot.unmoved is not None:
-            return self._move_records(now, snapshot)
+            return self._move_documents(now, snapshot)
         if not self._subscribed or snapshot.missing_partitions or is_moving:
             self._stale = True
             return [self.timers.set(Timer.DECIDE, max(self._poll_not_before_s, now + POLL_S))]
         self._awaited = awaited_members(snapshot)
         return self._set_wakeup(now, snapshot)
 
-    def _move_records(self, now: float, snapshot: Snapshot) -> list[Effect]:
+    def _move_documents(self, now: float, snapshot: Snapshot) -> list[Effect]:
         if now < self.moving.not_before_s:
             return [self.timers.set(Timer.DECIDE, self.moving.not_before_s)]
         request = self.moving.next_request(now, snapshot)

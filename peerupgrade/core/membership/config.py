@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
@@ -32,7 +32,7 @@ class NodeConfig(Struct, frozen=True):
     # Collections that the program can convert, each with the formats that it reads and writes.
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     # Versions for which the program has registered hooks, by phase. An agent has a key without
-    # versions for each of its commands; see `StepPhase.command`.
+    # versions for each of its commands; see `HookPhase.command`.
     steps: Mapping[str, frozenset[Version]] = msgspec.field(default_factory=dict)
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
@@ -72,7 +72,7 @@ class NodeConfig(Struct, frozen=True):
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
         """Versions with hooks, by phase, in the form that other members receive."""
         found = {str(phase): tuple(sorted(its)) for phase, its in self.steps.items() if its}
-        for phase in StepPhase:
+        for phase in HookPhase:
             if phase.command in self.steps:  # older masters know only the phase, and make way
                 found[str(phase)] = found[phase.command] = (self.installed,)
         return found

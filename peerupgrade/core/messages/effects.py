@@ -9,7 +9,7 @@ The input that reports the result of each effect:
     WatchMembers   -> BroadcastReceived(Subscribed)
     SetTimer       -> TimerFired            RunProbes  -> Probed
     MeasureChecks  -> ChecksMeasured
-    ConvertRecords -> RecordsConverted      RunTurnStep -> TurnStepEnded
+    ConvertDocuments -> DocumentsConverted      RunTurnStep -> TurnStepEnded
     SendPacket, SendToMaster -> none: they may be lost
 """
 
@@ -23,7 +23,7 @@ from msgspec import Struct
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import LockRequest
 from peerupgrade.core.messages.packets import Packet
-from peerupgrade.core.messages.requests import Request, StoredRecord
+from peerupgrade.core.messages.requests import Request, StoredDocument
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import Job
@@ -158,12 +158,12 @@ class StopHooks(Struct, frozen=True):
     """Interrupt the hooks, because they are no longer due here. No result is reported."""
 
 
-class ConvertRecords(Struct, frozen=True):
-    """Convert records of a collection to the format `target` with the application's codec."""
+class ConvertDocuments(Struct, frozen=True):
+    """Convert documents of a collection to the format `target` with the application's codec."""
 
     collection: str
     target: str
-    records: tuple[tuple[str, StoredRecord], ...]
+    documents: tuple[tuple[str, StoredDocument], ...]
     call: int
 
 
@@ -246,7 +246,7 @@ Effect: TypeAlias = (
     | WatchMembers
     | RunHooks
     | StopHooks
-    | ConvertRecords
+    | ConvertDocuments
     | RunTurnStep
     | StopTurnStep
     | RunProbes

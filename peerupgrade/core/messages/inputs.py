@@ -133,11 +133,11 @@ class ObservedLatency(Struct, frozen=True):
     baseline_s: float = 0.0
 
 
-class RecordsConverted(Struct, frozen=True):
-    """The results of `ConvertRecords`.
+class DocumentsConverted(Struct, frozen=True):
+    """The results of `ConvertDocuments`.
 
     Attributes:
-        done: one result for each record, with an error if it failed.
+        done: one result for each document, with an error if it failed.
         took_s: time spent in the codec.
         latency: of the application's commands in the meantime.
     """
@@ -253,7 +253,7 @@ Input: TypeAlias = (
     | PacketReceived
     | HooksDone
     | HooksFailed
-    | RecordsConverted
+    | DocumentsConverted
     | TurnStepEnded
     | TurnStepWaits
     | Probed

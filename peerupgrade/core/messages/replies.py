@@ -7,7 +7,7 @@ from typing import Self, TypeAlias
 
 from msgspec import Struct
 
-from peerupgrade.core.messages.requests import StoredRecord
+from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.core.model.member import Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
@@ -135,7 +135,7 @@ class Failed(Struct, frozen=True):
 
 
 class Written(Struct, frozen=True):
-    """All changes were written; `stamps` in the order of the changes, 0 for a deleted record."""
+    """All changes were written; `stamps` in the order of the changes, 0 for a deleted document."""
 
     stamps: tuple[int, ...]
 
@@ -167,7 +167,7 @@ class Stale(Struct, frozen=True):
 
 
 class Unmoved(Struct, frozen=True):
-    """Nothing was written: the record of a change must be copied from the earlier layout first."""
+    """Nothing was written: the document of a change must first be copied from the older layout."""
 
     change: int  # its index in the request
 
@@ -182,25 +182,25 @@ class Scattered(Struct, frozen=True):
 
 
 class Fetched(Struct, frozen=True):
-    """The records in the order of the keys; None for a missing one.
+    """The documents in the order of the keys; None for a missing one.
 
     Attributes:
         expired: indexes of missing ones that the store still has, because they were deleted or have
             expired a short time ago.
     """
 
-    records: tuple[StoredRecord | None, ...]
+    documents: tuple[StoredDocument | None, ...]
     expired: tuple[int, ...] = ()
 
 
 class Scanned(Struct, frozen=True):
-    """Some records and the next cursor; "0" means that the scan is complete.
+    """Some documents and the next cursor; "0" means that the scan is complete.
 
-    Records that exist during the whole scan are returned at least once.
+    Documents that exist during the whole scan are returned at least once.
     """
 
     cursor: str
-    records: tuple[tuple[str, StoredRecord], ...]
+    documents: tuple[tuple[str, StoredDocument], ...]
 
 
 class Imported(Struct, frozen=True):
@@ -210,30 +210,30 @@ class Imported(Struct, frozen=True):
 
 
 class Removed(Struct, frozen=True):
-    """Number of records that this part of the collection still has."""
+    """Number of documents that this part of the collection still has."""
 
     left: int
 
 
 class Moved(Struct, frozen=True):
-    """Progress of each part: the cursor where to continue, and how many records it still has."""
+    """Progress of each part: the cursor where to continue, and how many documents it still has."""
 
     parts: Mapping[str, tuple[str, int]]
 
 
 class Share(Struct, frozen=True):
-    """Records to convert, found between the cursors `start` and `end`."""
+    """Documents to convert, found between the cursors `start` and `end`."""
 
     start: str
     end: str
-    records: tuple[tuple[str, StoredRecord], ...]
+    documents: tuple[tuple[str, StoredDocument], ...]
 
 
 class NoShare(Struct, frozen=True):
     """There is nothing to convert now; the results of the request were written.
 
     Attributes:
-        reason: "done"; "taken": another node has a share for `wait_ms`; "full": too many records
+        reason: "done"; "taken": another node has a share for `wait_ms`; "full": too many documents
             have failed.
     """
 
@@ -249,8 +249,8 @@ class Audited(Struct, frozen=True):
     """Result of one audit request.
 
     Attributes:
-        ended: a complete scan has found no record in another format.
-        older: records in other formats that this request has found.
+        ended: a complete scan has found no document in another format.
+        older: documents in other formats that this request has found.
     """
 
     ended: bool
@@ -258,7 +258,7 @@ class Audited(Struct, frozen=True):
 
 
 class Resolved(Struct, frozen=True):
-    """Number of records that the decision applied to."""
+    """Number of documents that the decision applied to."""
 
     count: int
 

@@ -306,7 +306,7 @@ class Commit(Struct, frozen=True):
     partitions: tuple[str, ...] = ()
 
 
-class SaveStep(Struct, frozen=True):
+class SaveHook(Struct, frozen=True):
     """Save the progress of one of the application's hooks.
 
     Attributes:
@@ -384,7 +384,7 @@ ControlRequest: TypeAlias = (
     | ReturnSlot
     | Claim
     | Commit
-    | SaveStep
+    | SaveHook
     | Attach
 )
 
@@ -400,13 +400,13 @@ class Origin(Struct, frozen=True):
     raised_revision: int
 
 
-class StoredRecord(Struct, frozen=True):
-    """One record of shared data.
+class StoredDocument(Struct, frozen=True):
+    """One document of shared data.
 
     Attributes:
         format: the version that introduced its format, as text. It is compared for equality only.
         stamp: changes with every write of an application; a conversion keeps it.
-        payload: the encoded record.
+        payload: the encoded document.
         expires_at_ms: 0: it does not expire.
     """
 
@@ -417,10 +417,10 @@ class StoredRecord(Struct, frozen=True):
 
 
 class Put(Struct, frozen=True):
-    """Write one record.
+    """Write one document.
 
     Attributes:
-        expect: the stamp that the record must have now; 0: it must not exist; None: no condition.
+        expect: the stamp that the document must have now; 0: it must not exist; None: no condition.
     """
 
     key: str
@@ -431,14 +431,14 @@ class Put(Struct, frozen=True):
 
 
 class Delete(Struct, frozen=True):
-    """Delete one record, if it exists; `expect` as for `Put`."""
+    """Delete one document, if it exists; `expect` as for `Put`."""
 
     key: str
     expect: int | None = None
 
 
 class Write(Struct, frozen=True):
-    """Change records of one collection, all or none; `layout`: where the writer looks for them."""
+    """Change documents of one collection, all or none; `layout` is where the writer looks."""
 
     origin: Origin
     collection: str
@@ -447,17 +447,17 @@ class Write(Struct, frozen=True):
 
 
 class Fetch(Struct, frozen=True):
-    """Read records by key."""
+    """Read documents by key."""
 
     collection: str
     keys: tuple[str, ...]
 
 
 class Scan(Struct, frozen=True):
-    """Read about `count` records from a cursor; "0" is the start.
+    """Read about `count` documents from a cursor; "0" is the start.
 
     Attributes:
-        expired: whether expired records are returned, too.
+        expired: whether expired documents are returned, too.
     """
 
     collection: str
@@ -467,27 +467,27 @@ class Scan(Struct, frozen=True):
 
 
 class Import(Struct, frozen=True):
-    """Copy records from an earlier layout, unless this one knows their keys already (R39).
+    """Copy documents from an earlier layout, unless this one knows their keys already (R39).
 
     Attributes:
         layout: number of the layout to which this partition belongs.
-        records: by key; None: the earlier layout does not have it.
+        documents: by key; None: the earlier layout does not have it.
     """
 
     collection: str
     layout: int
-    records: tuple[tuple[str, StoredRecord | None], ...]
+    documents: tuple[tuple[str, StoredDocument | None], ...]
 
 
 class Remove(Struct, frozen=True):
-    """Remove records from an earlier layout, because they have been copied."""
+    """Remove documents from an earlier layout, because they have been copied."""
 
     collection: str
     keys: tuple[str, ...]
 
 
-class MoveRecords(Struct, frozen=True):
-    """Move about `count` records of each part to the current layout.
+class MoveDocuments(Struct, frozen=True):
+    """Move about `count` documents of each part to the current layout.
 
     Attributes:
         parts: parts of collections in the earlier layout, each with the cursor where to continue.
@@ -498,22 +498,22 @@ class MoveRecords(Struct, frozen=True):
 
 
 class Conversion(Struct, frozen=True):
-    """The result of converting one record: its new payload, or an error."""
+    """The result of converting one document: its new payload, or an error."""
 
     key: str
-    format: str  # with which the record was read, like the stamp
+    format: str  # with which the document was read, like the stamp
     stamp: int
     payload: bytes = b""
     error: str = ""
 
 
 class Convert(Struct, frozen=True):
-    """Write converted records, advance the checkpoint and request the next share of the work.
+    """Write converted documents, advance the checkpoint and request the next share of the work.
 
     Attributes:
         target: the format to convert to.
         share_start, share_end: cursors of the share that `results` belong to; "" without one.
-        count: about how many records the next share should cover.
+        count: about how many documents the next share should cover.
         lease_ms: how long the next share is reserved for this node.
     """
 
@@ -528,7 +528,7 @@ class Convert(Struct, frozen=True):
 
 
 class Audit(Struct, frozen=True):
-    """Scan the next records of a collection for formats other than `target`.
+    """Scan the next documents of a collection for formats other than `target`.
 
     The store keeps the position, so the next master continues from there.
     """
@@ -541,7 +541,7 @@ class Audit(Struct, frozen=True):
 
 
 class Resolve(Struct, frozen=True):
-    """Decide about records that could not be converted; "" as `key` means all of them.
+    """Decide about documents that could not be converted; "" as `key` means all of them.
 
     Attributes:
         action: "retry" converts them again, "skip" sets them aside unconverted, "delete" deletes
@@ -552,7 +552,7 @@ class Resolve(Struct, frozen=True):
     key: str
     action: str
     by: str
-    done: int = 0  # number of records to which partitions have applied it
+    done: int = 0  # number of documents to which partitions have applied it
 
 
 OperatorRequest: TypeAlias = (
@@ -569,4 +569,4 @@ OperatorRequest: TypeAlias = (
 )
 DataRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert | Audit | Resolve
 ServerRequest: TypeAlias = ControlRequest | DataRequest  # carried out by one server
-Request: TypeAlias = ServerRequest | MoveRecords
+Request: TypeAlias = ServerRequest | MoveDocuments

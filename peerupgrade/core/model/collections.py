@@ -10,7 +10,7 @@ from msgspec import Struct
 
 
 class Parked(Struct, frozen=True):
-    """A record that could not be converted. It stays in its old format."""
+    """A document that could not be converted. It stays in its old format."""
 
     format: str
     error: str
@@ -18,14 +18,14 @@ class Parked(Struct, frozen=True):
 
 
 class CollectionView(Struct, frozen=True):
-    """The store's counters of one collection, without its records.
+    """The store's counters of one collection, without its documents.
 
     Attributes:
-        counts: format -> number of records.
-        parked: key -> why the record could not be converted.
-        skipped: number of records that an operator has set aside.
+        counts: format -> number of documents.
+        parked: key -> why the document could not be converted.
+        skipped: number of documents that an operator has set aside.
         converter: the node that converts the collection; "" if none has begun.
-        converted: number of records converted since the last raise.
+        converted: number of documents converted since the last raise.
         started_at_ms: when that conversion began.
     """
 

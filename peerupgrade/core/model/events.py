@@ -35,7 +35,7 @@ class EventName(Described):
         "commit refused",
         "The store has refused a decision of this master, which tries again after a pause.",
     )
-    STEP_FAILED = "step failed", "A `before` hook or migration of the program has failed."
+    HOOK_FAILED = "step failed", "A `before` hook or migration of the program has failed."
     PARTITIONS_CHANGED = (
         "partitions changed",
         "Partitions of the shared data have another server process, which may lack records.",

@@ -9,7 +9,7 @@ from msgspec import Struct
 from peerupgrade.core.model.versions import Version
 
 
-class StepPhase(StrEnum):
+class HookPhase(StrEnum):
     """When hooks of the application run."""
 
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
@@ -24,7 +24,7 @@ class StepPhase(StrEnum):
 REVERSIBLE = "reversible"  # last checkpoint of a command that leaves the way back open
 
 
-class StepState(Struct, frozen=True):
+class HookState(Struct, frozen=True):
     """Progress of one hook of the application.
 
     Attributes:
@@ -63,10 +63,10 @@ class StepState(Struct, frozen=True):
         """
         if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
             return True
-        return self.phase == StepPhase.MIGRATION and self.checkpoint != f'"{REVERSIBLE}"'
+        return self.phase == HookPhase.MIGRATION and self.checkpoint != f'"{REVERSIBLE}"'
 
 
-def command_hook_name(phase: StepPhase, downgrades: int) -> str:
+def command_hook_name(phase: HookPhase, downgrades: int) -> str:
     """Name the hook of a command; each downgrade gives it a new name, so that it runs again."""
     return f"{phase.command} #{downgrades + 1}"
 
@@ -74,7 +74,7 @@ def command_hook_name(phase: StepPhase, downgrades: int) -> str:
 class Job(Struct, frozen=True):
     """The hooks of one phase that a raise requires: those of the versions in (above, upto]."""
 
-    phase: StepPhase
+    phase: HookPhase
     above: Version
     upto: Version
 

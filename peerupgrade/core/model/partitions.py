@@ -3,7 +3,7 @@
 Theory of operation: a cluster with partitions stores each collection as several ones, one in each
 partition. Conversions, scans and counters treat them like any other collections.
 
-A `Layout` says how many partitions there are. While their number changes, records can be in two
+A `Layout` says how many partitions there are. While their number changes, documents can be in two
 layouts; see `core/raising/repartition.py`.
 """
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Freeze, Hold
-from peerupgrade.core.model.hooks import Job, StepPhase
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.old_names import OldClusterRecord
 from peerupgrade.core.model.partitions import Layout
@@ -274,16 +274,16 @@ class ClusterRecord(OldClusterRecord, frozen=True):
             return None
         # mutant: R37 steps
         if self.is_raising and self.prepared != self.floor and not self.awaits_probation:
-            return Job(StepPhase.BEFORE, self.acting, self.floor)
+            return Job(HookPhase.BEFORE, self.acting, self.floor)
         if self.is_settled and self.data != self.acting:
-            return Job(StepPhase.MIGRATION, self.data, self.acting)
+            return Job(HookPhase.MIGRATION, self.data, self.acting)
         return None
 
     @property
     def is_job_paused(self) -> bool:
         """True while migrations are paused, together with the conversion."""
         job = self.job
-        return job is not None and job.phase is StepPhase.MIGRATION and self.pause is not None
+        return job is not None and job.phase is HookPhase.MIGRATION and self.pause is not None
 
 
 if TYPE_CHECKING:

@@ -70,7 +70,7 @@ class Rule(Described):
     ACTING_LOWER = "acting_lower", "The acting version never falls without a downgrade."
     LEVEL_LOWER = "level_lower", "The protocol level never falls."
     HELD_BY_ROLLOUT = "held_by_rollout", "A rollback is in progress."
-    NEWER_RECORDS = (
+    NEWER_DOCUMENTS = (
         "newer_records",
         "Shared data is in a format that the older version cannot read.",
     )
@@ -83,7 +83,7 @@ class Rule(Described):
         "installed_below_target",
         "A member has a version that is older still.",
     )
-    STEP_HAS_RUN = "step_has_run", "Hooks of the program have run that cannot be undone."
+    HOOK_HAS_RUN = "step_has_run", "Hooks of the program have run that cannot be undone."
     NO_HOLD = "no_hold", "No hold is set."
     NO_BAKE = "no_bake", "No bake time is running."
     NO_FREEZE = "no_freeze", "There is no such freeze."
@@ -95,8 +95,8 @@ class Rule(Described):
     NOT_MASTER = "not_master", "Another node is the master."
     FENCED = "fenced", "A newer master has taken over."
     # Hooks of the application
-    STEP_NOT_DUE = "step_not_due", "The hook of the program is not due."
-    STEP_FINISHED = "step_finished", "The hook of the program has succeeded already."
+    HOOK_NOT_DUE = "step_not_due", "The hook of the program is not due."
+    HOOK_FINISHED = "step_finished", "The hook of the program has succeeded already."
     LATE = "late", "A later run of the hook has saved its own progress."
     # Shared data
     NO_CODECS = "no_codecs", "The program of the node cannot read these records."

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView, merged
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.partitions import split_part_name
@@ -49,7 +49,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     excluded: Mapping[str, Tombstone] = msgspec.field(default_factory=dict)
     slots: Mapping[str, Slot] = msgspec.field(default_factory=dict)
     collections: Mapping[str, CollectionView] = msgspec.field(default_factory=dict)
-    steps: Mapping[str, StepState] = msgspec.field(default_factory=dict)  # by `StepState.key`
+    steps: Mapping[str, HookState] = msgspec.field(default_factory=dict)  # by `HookState.key`
     # Server process of each partition; "" if it could not be read under this record.
     partitions: tuple[str, ...] = ()
     # While records are moved to a new layout: the parts of collections in the old one, and how many

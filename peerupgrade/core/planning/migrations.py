@@ -13,7 +13,7 @@ from peerupgrade.core.data.progress import (
     hook_versions,
 )
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.model.hooks import Job, StepPhase
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot, is_formed, members_by_name
 from peerupgrade.core.model.versions import Version
@@ -25,7 +25,7 @@ _LAG_MS = 1000  # by which the master's estimate of the store's clock may be beh
 class PlannedHooks(Struct, frozen=True):
     """Hooks that would run, and the members that have them."""
 
-    phase: StepPhase
+    phase: HookPhase
     version: Version
     members: tuple[str, ...]
 
@@ -51,8 +51,8 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
         return ()
     record = snapshot.record
     jobs = (
-        Job(StepPhase.BEFORE, max(record.acting, record.prepared), version),
-        Job(StepPhase.MIGRATION, record.data, version),
+        Job(HookPhase.BEFORE, max(record.acting, record.prepared), version),
+        Job(HookPhase.MIGRATION, record.data, version),
     )
     found = []
     for job in jobs:

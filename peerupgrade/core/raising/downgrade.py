@@ -29,7 +29,7 @@ from peerupgrade.core.data.progress import format_version, has_command, hook_ver
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.names import join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
@@ -81,7 +81,7 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
     return [
         *_activity_obstacles(snapshot, record),
         *_member_obstacles(snapshot, target),
-        *_record_obstacles(snapshot, target),
+        *_document_obstacles(snapshot, target),
         *_hook_obstacles(snapshot, record.acting, target),
     ]
 
@@ -149,13 +149,13 @@ def _member_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]
             )
 
 
-def _record_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
+def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
     record = snapshot.record
     for name, view in sorted(snapshot.whole_collections.items()):
         for format_, number in sorted(view.counts.items()):
             if not _can_read(record, format_, target):
                 yield Obstacle(
-                    Rule.NEWER_RECORDS,
+                    Rule.NEWER_DOCUMENTS,
                     f"{counted(number, 'record')} of {name!r} {'is' if number == 1 else 'are'} in"
                     f" the format of {format_}, which {target} cannot read",
                     f"delete these records of {name!r} first, because they cannot be converted"
@@ -171,14 +171,14 @@ def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Ite
     for member in snapshot.members.values():
         found |= {
             (str(phase), version)
-            for phase in StepPhase
+            for phase in HookPhase
             if not has_command(member, phase)
             for version in hook_versions(member, phase)
         }
     for phase, version in sorted(found, key=lambda hook: (hook[1], hook[0])):
         if target < version <= acting:
             yield Obstacle(
-                Rule.STEP_HAS_RUN,
+                Rule.HOOK_HAS_RUN,
                 f"the {phase} hooks for {version} have run, and cannot be undone",
                 f"upgrade to a version that fixes {version} instead",
             )

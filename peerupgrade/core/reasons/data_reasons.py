@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
-from peerupgrade.core.model.hooks import StepPhase
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
@@ -179,7 +179,7 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
         able: names of the members that can run it.
     """
     state, code, kind = hook.state, migration.code, "migration"
-    if state.phase == StepPhase.BEFORE:
+    if state.phase == HookPhase.BEFORE:
         code, kind = before_step.code, "hook"
     evidence = f"{kind} {state.name!r} for {state.version}"
     remedy = _runners_text(able, state.version)
@@ -203,10 +203,10 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
 
 
 def hooks_not_begun(
-    phase: StepPhase, version: Version, record: ClusterRecord, able: Collection[str]
+    phase: HookPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
     """No hook of a version has begun; `able`: names of the members that can run them."""
-    kind = before_step if phase is StepPhase.BEFORE else migration
+    kind = before_step if phase is HookPhase.BEFORE else migration
     action = _runners_text(able, version)
     return kind(version, record.floor_at_ms, action, is_passing=bool(able))
 

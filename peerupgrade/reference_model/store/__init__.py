@@ -37,7 +37,7 @@ from peerupgrade.core.messages.requests import (
     Report,
     Resolve,
     ReturnSlot,
-    SaveStep,
+    SaveHook,
     Scan,
     ServerRequest,
     SetBake,
@@ -52,16 +52,16 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.reference_model.store.admission import admit, exclude, init, leave, report, seeds
 from peerupgrade.reference_model.store.converting import audit, convert, resolve
 from peerupgrade.reference_model.store.decisions import claim, commit, hold, write_command
+from peerupgrade.reference_model.store.documents import fetch, purge, scan, write
 from peerupgrade.reference_model.store.fence import fence, read_member
-from peerupgrade.reference_model.store.hook_progress import save_step
+from peerupgrade.reference_model.store.hook_progress import save_hook
 from peerupgrade.reference_model.store.lock import execute_lock
-from peerupgrade.reference_model.store.moving import import_records, remove
-from peerupgrade.reference_model.store.records import fetch, purge, scan, write
+from peerupgrade.reference_model.store.moving import import_documents, remove
 from peerupgrade.reference_model.store.regression import attach
 from peerupgrade.reference_model.store.slots import return_slot, take_slot
 from peerupgrade.reference_model.store.state import LockState, StoreState, Transaction, snapshot
 
-_PURGED_BY_READ = 1000  # expired records of each collection
+_PURGED_BY_READ = 1000  # expired documents of each collection
 
 __all__ = ["LockState", "StoreState", "execute", "execute_lock", "snapshot"]
 
@@ -86,7 +86,7 @@ def execute(
 
 
 def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
-    """Return everything, after removing expired records, because they are counted until then."""
+    """Return everything, after removing expired documents, because they are counted until then."""
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))
@@ -115,11 +115,11 @@ _RULES: Mapping[type[ServerRequest], Callable[[Transaction, Any], Reply]] = {
     ReturnSlot: return_slot,
     Claim: claim,
     Commit: commit,
-    SaveStep: save_step,
+    SaveHook: save_hook,
     Write: write,
     Fetch: fetch,
     Scan: scan,
-    Import: import_records,
+    Import: import_documents,
     Remove: remove,
     Convert: convert,
     Audit: audit,

@@ -1,15 +1,15 @@
 """Requests to convert shared data from older formats.
 
-Theory of operation: a converter takes a share of a collection (some records in older formats),
-converts them outside the store, and returns them with its next request. A record is written only if
-it still has the format and stamp with which it was read (R28). So each record is converted exactly
-once, and concurrent writes of the application are kept.
+Theory of operation: a converter takes a share of a collection (some documents in older formats),
+converts them outside the store, and returns them with its next request. A document is written only
+if it still has the format and stamp with which it was read (R28). So each document is converted
+exactly once, and concurrent writes of the application are kept.
 
 The checkpoint advances in the same transaction that writes the share it covers, so it is never
 ahead of the work. It only tells where to continue. Whether everything is converted is known from
 the counters, which every write maintains, and from a scan by the master (`audit`). If the scan and
-the counters disagree, the scan is right: within one server process, no older record can appear
-behind it (R8). So a complete pass without any older record corrects the counters, and so does an
+the counters disagree, the scan is right: within one server process, no older document can appear
+behind it (R8). So a complete pass without any older document corrects the counters, and so does an
 audit that finds one. For the same reason, several masters can share one audit, each continuing
 where the last one stopped, provided that it began after all members had settled.
 """
@@ -29,17 +29,17 @@ from peerupgrade.core.messages.replies import (
     Share,
     Unverified,
 )
-from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Resolve, StoredRecord
+from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Resolve, StoredDocument
 from peerupgrade.core.model.collections import Parked
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.reference_model.store.records import is_expired, purge, read_page, stale_reply
+from peerupgrade.reference_model.store.documents import is_expired, purge, read_page, stale_reply
 from peerupgrade.reference_model.store.state import Checkpoint, CollectionState, Pass, Transaction
 
-PARKED_MAX = 1000  # more failures mean that the codec is broken, not the records
+PARKED_MAX = 1000  # more failures mean that the codec is broken, not the documents
 
 
 def convert(tx: Transaction, request: Convert) -> Reply:
-    """Write converted records, advance the checkpoint and return the next share."""
+    """Write converted documents, advance the checkpoint and return the next share."""
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
@@ -83,35 +83,38 @@ def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int)
     return known
 
 
-def _unchanged_record(collection: CollectionState, result: Conversion) -> StoredRecord | None:
-    """Return the record if it has not changed since it was read."""
-    record = collection.records.get(result.key)
+def _unchanged_document(collection: CollectionState, result: Conversion) -> StoredDocument | None:
+    """Return the document if it has not changed since it was read."""
+    document = collection.documents.get(result.key)
     # mutant: R28
-    same = record is not None and (record.format, record.stamp) == (result.format, result.stamp)
-    return record if same else None
+    same = document is not None and (document.format, document.stamp) == (
+        result.format,
+        result.stamp,
+    )
+    return document if same else None
 
 
 def _write_converted(
     tx: Transaction, collection: CollectionState, target: str, result: Conversion
 ) -> bool:
-    """Write a converted record or its failure; return False if it was not converted (R28)."""
-    record = _unchanged_record(collection, result)
-    if record is None:
+    """Write a converted document or its failure; return False if it was not converted (R28)."""
+    document = _unchanged_document(collection, result)
+    if document is None:
         return False
     if result.error:
         if len(collection.parked) < PARKED_MAX:
             collection.parked[result.key] = Parked(result.format, result.error, tx.now_ms)
         return False
-    collection.store(result.key, replace(record, format=target, payload=result.payload))
+    collection.store(result.key, replace(document, format=target, payload=result.payload))
     return True
 
 
 def _is_processed(collection: CollectionState, result: Conversion) -> bool:
-    """True unless the record has failed and there was no room to record that."""
+    """True unless the document has failed and there was no room to note that."""
     return (
         not result.error
         or result.key in collection.parked
-        or _unchanged_record(collection, result) is None
+        or _unchanged_document(collection, result) is None
     )
 
 
@@ -119,7 +122,7 @@ def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Conv
     """Return the checkpoint after the share that was just written."""
     if request.share_end != "0":
         return replace(checkpoint, cursor=request.share_end)
-    if not checkpoint.older:  # a complete pass has found no older record
+    if not checkpoint.older:  # a complete pass has found no older document
         for format_ in _older_counts(collection, request.target):
             real = sum(parked.format == format_ for parked in collection.parked.values())
             collection.count(format_, real - collection.counts[format_])
@@ -136,11 +139,11 @@ def _next_share(
     """Return the next share and reserve it for this node."""
     next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
     share = tuple(
-        (key, record)
-        for key, record in page
-        if record.format != request.target
+        (key, document)
+        for key, document in page
+        if document.format != request.target
         and key not in collection.parked
-        and not is_expired(tx, record)
+        and not is_expired(tx, document)
     )
     collection.checkpoint = replace(  # mutant: R28c
         checkpoint,
@@ -153,7 +156,7 @@ def _next_share(
 
 
 def audit(tx: Transaction, request: Audit) -> Reply:
-    """Scan for records in other formats, on behalf of the master."""
+    """Scan for documents in other formats, on behalf of the master."""
     state, record = tx.state, tx.state.record
     if record is None or tx.is_fenced(request.epoch, request.token):  # R1
         return Fenced(tx.view)
@@ -171,13 +174,14 @@ def audit(tx: Transaction, request: Audit) -> Reply:
         return Audited(True, 0)
     next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
     older = [
-        record.format
-        for _, record in page
-        if record.format != request.target and not is_expired(tx, record)
+        document.format
+        for _, document in page
+        if document.format != request.target and not is_expired(tx, document)
     ]
     for format_ in set(older) - set(collection.counts):
         collection.count(format_, older.count(format_))
-    if not record.is_settled:  # R13: older records could still appear behind the scan; mutant: R13a
+    # R13: older documents could still appear behind the scan.
+    if not record.is_settled:  # mutant: R13a
         return Audited(False, len(older))
     collection.audit = (
         now if older else replace(checkpoint, cursor=next_cursor, ended=next_cursor == "0")
@@ -186,7 +190,7 @@ def audit(tx: Transaction, request: Audit) -> Reply:
 
 
 def resolve(tx: Transaction, request: Resolve) -> Reply:
-    """Apply an operator's decision about records that could not be converted."""
+    """Apply an operator's decision about documents that could not be converted."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # R16
         return Unverified(tx.view)

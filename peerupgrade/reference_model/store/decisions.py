@@ -164,7 +164,7 @@ def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -
         return Rule.HELD_BY_ROLLOUT
     allowed = record.formats_allowed if downgrades else new.formats_allowed
     if allowed is not None and not _has_only_formats(tx, allowed):  # mutant: R2d
-        return Rule.NEWER_RECORDS
+        return Rule.NEWER_DOCUMENTS
     return ""
 
 

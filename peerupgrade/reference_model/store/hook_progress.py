@@ -11,20 +11,20 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Reply, Unverified
-from peerupgrade.core.messages.requests import SaveStep
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.messages.requests import SaveHook
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.reference_model.store.state import Transaction
 
 
-def save_step(tx: Transaction, request: SaveStep) -> Reply:
+def save_hook(tx: Transaction, request: SaveHook) -> Reply:
     """Save the progress that a master reports."""
     state, record = tx.state, tx.state.record
     if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
         return Fenced(tx.view)
     if record.identity != tx.identity:  # R16
         return Unverified(tx.view)
-    saved = StepState(
+    saved = HookState(
         request.phase,
         request.version,
         request.name,
@@ -40,10 +40,10 @@ def save_step(tx: Transaction, request: SaveStep) -> Reply:
     known = state.steps.get(saved.key)
     due = record.job is not None and record.job.covers(request.phase, request.version)
     if not due or record.is_job_paused:  # mutant: R13s
-        return Refused(Rule.STEP_NOT_DUE, tx.view)
+        return Refused(Rule.HOOK_NOT_DUE, tx.view)
     if known is not None:
         if known.finished:  # mutant: step once
-            return Refused(Rule.STEP_FINISHED, tx.view)
+            return Refused(Rule.HOOK_FINISHED, tx.view)
         if request.number <= known.number:  # it arrives late; mutant: step late
             return Conflict(tx.view)
         saved = replace(saved, started_at_ms=known.started_at_ms)

@@ -17,9 +17,9 @@ from peerupgrade.core.messages.broadcasts import (
     StoreUnverified,
 )
 from peerupgrade.core.messages.replies import Fenced, Reply, Unverified, View
-from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredRecord, TakeSlot
+from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredDocument, TakeSlot
 from peerupgrade.core.model.collections import CollectionView, Parked
-from peerupgrade.core.model.hooks import StepState
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import (
     Health,
     Member,
@@ -51,7 +51,7 @@ class Checkpoint(Struct, frozen=True):
         raised_revision: the raise that it belongs to.
         identity: of the server process, because cursors are valid only there.
         cursor: where the next share begins.
-        older: whether the current pass has found a record in an older format.
+        older: whether the current pass has found a document in an older format.
         converter: the node that takes the shares, and its incarnation.
         until_ms: no other node gets a share before.
     """
@@ -68,7 +68,7 @@ class Checkpoint(Struct, frozen=True):
 
 
 class Pass(Struct, frozen=True):
-    """Progress of a scan for older records, for one raise on one server process."""
+    """Progress of a scan for older documents, for one raise on one server process."""
 
     raised_revision: int
     identity: str
@@ -76,18 +76,18 @@ class Pass(Struct, frozen=True):
     ended: bool = False
 
 
-# Proves that a key has no record any more, while older copies of it can still arrive (R39).
-DELETED = StoredRecord("-", 0, b"", expires_at_ms=1)
+# Proves that a key has no document any more, while older copies of it can still arrive (R39).
+DELETED = StoredDocument("-", 0, b"", expires_at_ms=1)
 
 
 @dataclass(slots=True)
 class CollectionState:
     """The state of one collection."""
 
-    records: dict[str, StoredRecord] = field(default_factory=dict)
-    counts: dict[str, int] = field(default_factory=dict)  # format -> number of records
+    documents: dict[str, StoredDocument] = field(default_factory=dict)
+    counts: dict[str, int] = field(default_factory=dict)  # format -> number of documents
     parked: dict[str, Parked] = field(default_factory=dict)
-    skipped: dict[str, StoredRecord] = field(default_factory=dict)
+    skipped: dict[str, StoredDocument] = field(default_factory=dict)
     last_stamp: int = 0
     checkpoint: Checkpoint | None = None
     audit: Pass | None = None
@@ -95,7 +95,7 @@ class CollectionState:
     def copy(self) -> CollectionState:
         """Return an independent copy."""
         return CollectionState(
-            dict(self.records),
+            dict(self.documents),
             dict(self.counts),
             dict(self.parked),
             dict(self.skipped),
@@ -113,22 +113,22 @@ class CollectionState:
         if number <= 0:
             del self.counts[format_]
 
-    def store(self, key: str, record: StoredRecord) -> None:
-        """Write a record, whatever the format of its predecessor."""
+    def store(self, key: str, document: StoredDocument) -> None:
+        """Write a document, whatever the format of its predecessor."""
         self.drop(key)
-        self.records[key] = record
-        self.count(record.format, 1)
+        self.documents[key] = document
+        self.count(document.format, 1)
 
-    def drop(self, key: str) -> StoredRecord | None:
-        """Delete a record, including its counter and its failure."""
+    def drop(self, key: str) -> StoredDocument | None:
+        """Delete a document, including its counter and its failure."""
         self.parked.pop(key, None)
-        record = self.records.pop(key, None)
-        if record is not None:
-            self.count(record.format, -1)
-        return record
+        document = self.documents.pop(key, None)
+        if document is not None:
+            self.count(document.format, -1)
+        return document
 
     def view(self) -> CollectionView:
-        """Return the collection without its records."""
+        """Return the collection without its documents."""
         at = self.checkpoint
         return CollectionView(
             counts=dict(self.counts),
@@ -174,7 +174,7 @@ class StoreState:
     lock: LockState = field(default_factory=LockState)
     slots: dict[str, Slot] = field(default_factory=dict)
     collections: dict[str, CollectionState] = field(default_factory=dict)
-    steps: dict[str, StepState] = field(default_factory=dict)  # by `StepState.key`
+    steps: dict[str, HookState] = field(default_factory=dict)  # by `HookState.key`
     writers: dict[str, KnownWriter] | None = None
     refused_commit: RefusedCommit | None = None
 
@@ -225,12 +225,12 @@ class Transaction:
 
     @property
     def layout(self) -> int:
-        """Number of the layout to which records may be written; odd: to none (R39)."""
+        """Number of the layout to which documents may be written; odd: to none (R39)."""
         return self.state.record.layout if self.state.record is not None else 0
 
     @property
-    def receives_records(self) -> bool:
-        """True while records are moved to this partition from an earlier layout."""
+    def receives_documents(self) -> bool:
+        """True while documents are moved to this partition from an earlier layout."""
         record = self.state.record
         return self.state.writers is not None and record is not None and record.is_moving
 
@@ -295,7 +295,7 @@ class Transaction:
         return known.health_since_ms if same else self.now_ms
 
     def put_member(self, member: Member) -> None:
-        """Write a member and notify the master. Its slot records that it was down (R29)."""
+        """Write a member and notify the master. Its slot documents that it was down (R29)."""
         known = self.state.members.get(member.id)
         self.state.members[member.id] = member
         slot = self.state.slots.get(member.id)

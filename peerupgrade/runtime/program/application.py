@@ -11,7 +11,7 @@ from typing import Any, TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
 from peerupgrade.core.messages.effects import (
-    ConvertRecords,
+    ConvertDocuments,
     Drain,
     MeasureChecks,
     RunHooks,
@@ -24,12 +24,12 @@ from peerupgrade.core.messages.effects import (
 )
 from peerupgrade.core.messages.inputs import (
     ChecksMeasured,
+    DocumentsConverted,
     Drained,
     HooksDone,
     HooksFailed,
     Input,
     Probed,
-    RecordsConverted,
     StepOutcome,
     StillRunning,
     Switched,
@@ -66,7 +66,7 @@ ApplicationEffect: TypeAlias = (
     | StopTurnStep
     | RunProbes
     | MeasureChecks
-    | ConvertRecords
+    | ConvertDocuments
 )
 
 
@@ -166,7 +166,7 @@ class ApplicationRunner:
                     self._turn_step.cancel()
             case RunProbes() | MeasureChecks():
                 self._spawn(self._monitor(effect))
-            case ConvertRecords():
+            case ConvertDocuments():
                 asyncio.get_running_loop().call_soon(self._convert, effect)
             case _:
                 assert_never(effect)
@@ -274,16 +274,16 @@ class ApplicationRunner:
             samples = await application.upgrade_checks.measure(effect.node, effect.others)
             self._feed(ChecksMeasured(effect.call, samples))
 
-    def _convert(self, effect: ConvertRecords) -> None:
+    def _convert(self, effect: ConvertDocuments) -> None:
         """Convert a share of records, small enough to block the loop for a few milliseconds."""
         started_s = time.perf_counter()
         formats = self._application.collections[effect.collection].formats
-        with span("convert", collection=effect.collection, records=len(effect.records)):
-            converted = formats.convert_all(effect.records, effect.target)
+        with span("convert", collection=effect.collection, records=len(effect.documents)):
+            converted = formats.convert_all(effect.documents, effect.target)
         took_s = time.perf_counter() - started_s
         self._application.measured.converted[effect.collection] += len(converted)
         latency = self._application.latency.take()
-        self._feed(RecordsConverted(effect.call, converted, took_s, latency))
+        self._feed(DocumentsConverted(effect.call, converted, took_s, latency))
 
 
 def _log_failure(what: str, error: Exception) -> None:

@@ -30,8 +30,8 @@ from peerupgrade.core.messages.replies import (
     Reply,
     SnapshotRead,
 )
-from peerupgrade.core.messages.requests import ReadSnapshot, SaveStep
-from peerupgrade.core.model.hooks import StepPhase, StepState, command_hook_name
+from peerupgrade.core.messages.requests import ReadSnapshot, SaveHook
+from peerupgrade.core.model.hooks import HookPhase, HookState, command_hook_name
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
@@ -107,7 +107,7 @@ class HookRecorder:
     """
 
     def __init__(
-        self, store: Store, run: RunHooks, state: StepState, *, keeps_types: bool = True
+        self, store: Store, run: RunHooks, state: HookState, *, keeps_types: bool = True
     ) -> None:
         self.keeps_types = keeps_types
         self._store = store
@@ -128,7 +128,7 @@ class HookRecorder:
         # An attempt counts even without an answer: it may still reach the store.
         state = self.state = replace(self.state, number=self.state.number + 1)
         new = replace(state, **changes)
-        request = SaveStep(
+        request = SaveHook(
             self._run.token,
             self._run.epoch,
             new.phase,
@@ -161,7 +161,7 @@ class HookRecorder:
                 master = view.record.master if view.record else ""
                 reason = f"this node lost mastership{f' to {master}' if master else ''}"
                 return RefusedError(what + reason, rule=Rule.FENCED, hint=_LET_IT_FAIL)
-            case Refused(rule=Rule.STEP_FINISHED as rule):
+            case Refused(rule=Rule.HOOK_FINISHED as rule):
                 reason = "the hook has already succeeded"
                 return RefusedError(what + reason, rule=rule, hint=_LET_IT_FAIL)
             case Refused(rule=rule):
@@ -222,11 +222,11 @@ class Hooks:
 
     def __init__(self, parse: Callable[[str], Version] = parse_version) -> None:
         self._parse = parse
-        self._hooks: dict[StepPhase, list[_Hook]] = {phase: [] for phase in StepPhase}
-        self._commands: dict[StepPhase, HookOfCommand] = {}
+        self._hooks: dict[HookPhase, list[_Hook]] = {phase: [] for phase in HookPhase}
+        self._commands: dict[HookPhase, HookOfCommand] = {}
 
     def register(
-        self, phase: StepPhase, version: str, name: str, *, last: bool = False
+        self, phase: HookPhase, version: str, name: str, *, last: bool = False
     ) -> Register:
         """Make a decorator that registers a hook, by default under the name of the function.
 
@@ -255,7 +255,7 @@ class Hooks:
 
         return add
 
-    def register_command(self, phase: StepPhase, hook: HookOfCommand) -> None:
+    def register_command(self, phase: HookPhase, hook: HookOfCommand) -> None:
         """Register an agent's hook, which runs for every version that the cluster rises to."""
         self._commands[phase] = hook
 
@@ -289,7 +289,7 @@ class Hooks:
         keeps_types = record is not None and record.level >= TYPES_LEVEL
         # Otherwise in the order of their registration.
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
-            new = StepState(job.phase, hook.version, hook.name)
+            new = HookState(job.phase, hook.version, hook.name)
             state = saved.get(new.key, new)
             if not state.finished:
                 await _run(hook.run, HookRecorder(store, effect, state, keeps_types=keeps_types))

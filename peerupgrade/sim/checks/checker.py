@@ -9,7 +9,7 @@ from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.effects import Emit, Operate, PersistedState
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced
 from peerupgrade.core.model.events import EventName
-from peerupgrade.core.model.hooks import Job, StepPhase
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Version
@@ -17,6 +17,7 @@ from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.reference_model import invariants
 from peerupgrade.sim.checks.coverage import Coverage
+from peerupgrade.sim.checks.document_check import DocumentCheck, changes_documents
 from peerupgrade.sim.checks.hold_check import HoldCheck
 from peerupgrade.sim.checks.hook_check import HookCheck
 from peerupgrade.sim.checks.judging import (
@@ -27,7 +28,6 @@ from peerupgrade.sim.checks.judging import (
     require,
 )
 from peerupgrade.sim.checks.platform_check import PlatformCheck
-from peerupgrade.sim.checks.record_check import RecordCheck, changes_records
 from peerupgrade.sim.checks.registrations import Registrations
 from peerupgrade.sim.checks.rollout_check import RolloutCheck
 from peerupgrade.sim.machines import observed
@@ -54,7 +54,7 @@ class Checker:
 
     coverage: Coverage = field(default_factory=Coverage)
     registrations: Registrations = field(default_factory=Registrations)
-    records: RecordCheck = field(default_factory=RecordCheck)
+    documents: DocumentCheck = field(default_factory=DocumentCheck)
     holds: HoldCheck = field(init=False)
     hooks: HookCheck = field(init=False)
     rollouts: RolloutCheck = field(init=False)
@@ -108,13 +108,13 @@ class Checker:
             case observed.WritesLost():
                 self._writes_lost(world)
             case observed.Reading():
-                require(self.records.read(what))
+                require(self.documents.read(what))
                 record = world.store.state.record
                 if record is not None and record.repartition is not None:
                     self.coverage.note("S28")
                 return
             case observed.PartitionRestarted():
-                self.records.writes_lost(world.data_stores)
+                self.documents.writes_lost(world.data_stores)
                 self.partitions_lost = True
             case _:
                 pass
@@ -137,9 +137,9 @@ class Checker:
         # not: a data version counts only once the replica has all that was converted (R18).
         lasting = store.with_replica or not (self.store_lost or self.partitions_lost)
         data = record.data if record is not None else None
-        require(*self.records.problems(world.data_stores, data, reachable, lasting=lasting))
+        require(*self.documents.problems(world.data_stores, data, reachable, lasting=lasting))
         if record is not None and lasting:
-            require(invariants.no_newer_record(record, self.records.formats(world.data_stores)))
+            require(invariants.no_newer_document(record, self.documents.formats(world.data_stores)))
         if len({node.version for node in reachable}) > 1:
             self.coverage.note("S7")
 
@@ -153,7 +153,7 @@ class Checker:
             case observed.EffectEmitted(_, Emit()):
                 return False
             case observed.StoreServed(store, request, _, before):
-                touches = isinstance(request, requests.Exclude) or changes_records(request)
+                touches = isinstance(request, requests.Exclude) or changes_documents(request)
                 return touches or store.state.record is not before
             case _:
                 return True
@@ -216,7 +216,7 @@ class Checker:
         store = world.store
         self.registrations.writes_lost(store)
         self.hooks.writes_lost(store)
-        self.records.writes_lost(world.data_stores)
+        self.documents.writes_lost(world.data_stores)
         self.operated_since_loss.clear()
         for machine in world.machines.values():
             world.expect_report(machine)
@@ -231,7 +231,7 @@ class Checker:
         if isinstance(request, requests.Attach) and is_current:
             self._attached(world, served.before)
         serves_data = store in world.data_stores
-        if serves_data and (tested := self.records.observe(world.data_stores, request, reply)):
+        if serves_data and (tested := self.documents.observe(world.data_stores, request, reply)):
             self.coverage.note(tested)
         self.registrations.observe(served, world.store)
         self.coverage.note_refusal(request, reply)
@@ -247,7 +247,7 @@ class Checker:
                 self.coverage.note("S2")
             case requests.Claim(token=token), Claimed(epoch=epoch):
                 self._claimed(world, store, epoch, token)
-            case requests.SaveStep(), _ if is_current:
+            case requests.SaveHook(), _ if is_current:
                 self.hooks.observe(store, request, reply)
             case requests.SetHold() | requests.ReleaseHold(), _:
                 self.holds.observe(store, request, reply)
@@ -296,7 +296,7 @@ class Checker:
         was = before.acting if before is not None else None
         if was is not None and record.acting is not None and record.acting > was:
             self._raised(world, store, record.acting)
-            job = Job(StepPhase.BEFORE, was, record.acting)
+            job = Job(HookPhase.BEFORE, was, record.acting)
             self.hooks.require_job_done(store, job, store_lost=self.store_lost)
         if kind == DecisionKind.SETTLED:
             self._check_switches(world, store, record)
@@ -322,7 +322,7 @@ class Checker:
         store, before = served.store, served.before
         match kind:
             case DecisionKind.FORMED:
-                self.records.writes_lost(world.data_stores)  # of a cluster that is gone
+                self.documents.writes_lost(world.data_stores)  # of a cluster that is gone
             case DecisionKind.FLOOR:
                 self.hooks.floor_raised(store)
                 if any(map(world.is_unreachable, self.registrations.known_machines(world))):
@@ -341,7 +341,7 @@ class Checker:
                 self.registrations.store_verified(world.agenda.now_s)
                 self._check_layout(world, record)
             case DecisionKind.CONVERTED if before is not None and before.data and record.data:
-                job = Job(StepPhase.MIGRATION, before.data, record.data)
+                job = Job(HookPhase.MIGRATION, before.data, record.data)
                 self.hooks.require_job_done(store, job, store_lost=self.store_lost)
             case DecisionKind.COMPLETED:
                 self._completed(store, record)
@@ -412,8 +412,8 @@ class Checker:
             return
         is_other = record.generation != world.generation
         if is_other or (before is not None and record.layouts != before.layouts):
-            self.records.writes_lost(world.data_stores)
-            self.records.disputed = True
+            self.documents.writes_lost(world.data_stores)
+            self.documents.disputed = True
 
     def _check_layout(self, world: Kernel, record: ClusterRecord) -> None:
         """S29: the verified store has the latest layout that a serving member knows."""
@@ -427,10 +427,10 @@ class Checker:
                 require(invariants.layout_is_kept(record, membership.persisted_state.record))
         if record.layout:
             self.coverage.note("S29")
-        if record.layouts != world.layouts or self.records.disputed:  # everyone has lost it
+        if record.layouts != world.layouts or self.documents.disputed:  # everyone has lost it
             world.layouts = record.layouts
-            self.records.writes_lost(world.data_stores)
-            self.records.disputed = False
+            self.documents.writes_lost(world.data_stores)
+            self.documents.disputed = False
 
     def _completed(self, store: SimStore, record: ClusterRecord) -> None:
         self.coverage.note("S16")

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from peerupgrade.core.data.progress import hook_versions
 from peerupgrade.core.messages.replies import Done, Fenced, Reply
-from peerupgrade.core.messages.requests import SaveStep
-from peerupgrade.core.model.hooks import Job, StepPhase, StepState
+from peerupgrade.core.messages.requests import SaveHook
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.versions import Version
 from peerupgrade.reference_model.invariants import hook_progresses, hooks_have_run
 from peerupgrade.sim.checks.coverage import Coverage
@@ -15,8 +15,8 @@ from peerupgrade.sim.checks.judging import require
 from peerupgrade.sim.redis_servers import SimStore
 
 
-def _no_versions() -> dict[StepPhase, set[Version]]:
-    return {phase: set() for phase in StepPhase}
+def _no_versions() -> dict[HookPhase, set[Version]]:
+    return {phase: set() for phase in HookPhase}
 
 
 @dataclass(slots=True)
@@ -24,15 +24,15 @@ class HookCheck:
     """The hooks as they were last saved.
 
     Attributes:
-        saved: by `StepState.key`.
+        saved: by `HookState.key`.
         announced: the versions that any member had hooks for since the floor rose; that member may
             be gone by now.
         newest_epoch: the epoch that the store gave last.
     """
 
     coverage: Coverage
-    saved: dict[str, StepState] = field(default_factory=dict)
-    announced: dict[StepPhase, set[Version]] = field(default_factory=_no_versions)
+    saved: dict[str, HookState] = field(default_factory=dict)
+    announced: dict[HookPhase, set[Version]] = field(default_factory=_no_versions)
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
@@ -48,10 +48,10 @@ class HookCheck:
 
     def _note_announced(self, store: SimStore) -> None:
         for member in store.state.members.values():
-            for phase in StepPhase:
+            for phase in HookPhase:
                 self.announced[phase] |= hook_versions(member, phase)
 
-    def observe(self, store: SimStore, request: SaveStep, reply: Reply) -> None:
+    def observe(self, store: SimStore, request: SaveHook, reply: Reply) -> None:
         """Check a hook that a master has saved."""
         if isinstance(reply, Fenced):
             self.coverage.note("S17")

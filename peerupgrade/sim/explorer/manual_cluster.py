@@ -31,7 +31,7 @@ from peerupgrade.core.messages.broadcasts import (
     Subscribed,
 )
 from peerupgrade.core.messages.replies import Reply
-from peerupgrade.core.messages.requests import MoveRecords, Request
+from peerupgrade.core.messages.requests import MoveDocuments, Request
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Version
@@ -254,7 +254,7 @@ class ManualCluster:
         return reply
 
     def _serve(self, sender: str, request: Request) -> Reply:
-        assert not isinstance(request, MoveRecords)  # there is only one server
+        assert not isinstance(request, MoveDocuments)  # there is only one server
         before = self._own_servers().state.record
         reply, messages = self.store.execute(request, self.now_s)
         state = self.store.state

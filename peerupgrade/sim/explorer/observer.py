@@ -113,7 +113,7 @@ def _check_moment(cluster: ManualCluster, observer: Observer) -> None:
         )
         collections = cluster.store.state.collections.values()
         formats = {parse_version(format_) for view in collections for format_ in view.counts}
-        judging.require(invariants.no_newer_record(record, formats))
+        judging.require(invariants.no_newer_document(record, formats))
 
 
 def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:

@@ -1,4 +1,4 @@
-"""The program on each machine, which writes shared records all the time and can convert them.
+"""The program on each machine, which writes shared documents all the time and can convert them.
 
 Its operations are guarded like an application's: each reads the operating version, sends a write
 under it, and is under way until the answer or a time-out. The process may be paused in between for
@@ -18,8 +18,8 @@ from random import Random
 from msgspec.structs import replace
 
 from peerupgrade.core.messages import requests
-from peerupgrade.core.messages.effects import ConvertRecords, Drain
-from peerupgrade.core.messages.inputs import Drained, ObservedLatency, RecordsConverted
+from peerupgrade.core.messages.effects import ConvertDocuments, Drain
+from peerupgrade.core.messages.inputs import DocumentsConverted, Drained, ObservedLatency
 from peerupgrade.core.messages.replies import Fetched, Reply
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.sim.machines.kernel import Kernel
@@ -82,8 +82,8 @@ class SimApplication:
             operations.end(behaviour)
 
         def write_to(found: Reply) -> None:
-            """Write only if the record has not changed since it was read."""
-            stored = found.records[0] if isinstance(found, Fetched) else None
+            """Write only if the document has not changed since it was read."""
+            stored = found.documents[0] if isinstance(found, Fetched) else None
             expected = replace(put, expect=stored.stamp if stored is not None else 0)
             self.network.request(machine, requests.Write(origin, COLLECTION, (expected,)), answered)
 
@@ -102,7 +102,7 @@ class SimApplication:
         def answered(reply: Reply) -> None:
             is_protected = was_protected and self._is_protected(machine)
             if isinstance(reply, Fetched) and is_protected:
-                stored = reply.records[0]
+                stored = reply.documents[0]
                 reading.found = int(stored.payload.split()[0]) if stored is not None else None
                 self.world.observe(self.world, reading)
             then(reply)
@@ -132,23 +132,23 @@ class SimApplication:
         else:
             operations.waiting.append((behaviour, report))
 
-    def convert(self, machine: Machine, effect: ConvertRecords) -> None:
-        """Convert records with the program's codec."""
+    def convert(self, machine: Machine, effect: ConvertDocuments) -> None:
+        """Convert documents with the program's codec."""
         done = tuple(
-            _converted(self.world, key, record, effect.target, fails=machine.codec_fails)
-            for key, record in effect.records
+            _converted(self.world, key, document, effect.target, fails=machine.codec_fails)
+            for key, document in effect.documents
         )
         took_s = self.rng.uniform(*_CODEC_S)
-        result = RecordsConverted(effect.call, done, took_s, ObservedLatency())
+        result = DocumentsConverted(effect.call, done, took_s, ObservedLatency())
         self.world.feed_result_later(machine, took_s, effect, result)
 
 
 def _converted(
-    world: Kernel, key: str, record: requests.StoredRecord, target: str, *, fails: bool
+    world: Kernel, key: str, document: requests.StoredDocument, target: str, *, fails: bool
 ) -> requests.Conversion:
     if fails:
-        return requests.Conversion(key, record.format, record.stamp, error="the codec failed")
+        return requests.Conversion(key, document.format, document.stamp, error="the codec failed")
     versions = world.config.versions
-    passed = versions[versions.index(record.format) + 1 : versions.index(target) + 1]
-    payload = " ".join([record.payload.decode(), *passed]).encode()
-    return requests.Conversion(key, record.format, record.stamp, payload)
+    passed = versions[versions.index(document.format) + 1 : versions.index(target) + 1]
+    payload = " ".join([document.payload.decode(), *passed]).encode()
+    return requests.Conversion(key, document.format, document.stamp, payload)

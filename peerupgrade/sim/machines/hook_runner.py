@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.inputs import HooksDone, HooksFailed
 from peerupgrade.core.messages.replies import Done, Reply, SnapshotRead
-from peerupgrade.core.messages.requests import ReadSnapshot, SaveStep
-from peerupgrade.core.model.hooks import StepPhase, StepState
+from peerupgrade.core.messages.requests import ReadSnapshot, SaveHook
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.sim.machines.kernel import Kernel, WorldConfig
@@ -31,7 +31,7 @@ _UNIT_S = (0.0, 0.3)
 
 def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
     """Return the versions that a release has hooks for, by phase: none above its own."""
-    every = {StepPhase.BEFORE: config.before, StepPhase.MIGRATION: config.migrations}
+    every = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
     return {
         phase: frozenset(one for one in map(parse_version, texts) if one <= release)
         for phase, texts in every.items()
@@ -64,13 +64,13 @@ class HookRunner:
         job, known = run.effect.job, reply.snapshot.steps
         todo = []
         for version in sorted(registered(self.world.config, job.upto)[job.phase]):
-            fresh = StepState(job.phase, version, NAME)
+            fresh = HookState(job.phase, version, NAME)
             state = known.get(fresh.key, fresh)
             if job.covers(job.phase, version) and not state.finished:
                 todo.append(state)
         self._next(run, todo)
 
-    def _next(self, run: _Run, todo: list[StepState]) -> None:
+    def _next(self, run: _Run, todo: list[HookState]) -> None:
         if not todo:
             result = HooksDone(run.effect.job, run.effect.epoch)
             self.world.feed_result_later(run.machine, 0.0, run.effect, result)
@@ -81,11 +81,11 @@ class HookRunner:
             took_s = self.rng.uniform(*_UNIT_S) + run.machine.callback_hangs_s
             self.world.act_later(run.machine, took_s, partial(self._save, run, todo))
 
-    def _save(self, run: _Run, todo: list[StepState]) -> None:
+    def _save(self, run: _Run, todo: list[HookState]) -> None:
         (state, *rest), effect = todo, run.effect
         done, number = state.done + 1, state.number + 1
         finished = done >= _UNITS
-        request = SaveStep(
+        request = SaveHook(
             effect.token,
             effect.epoch,
             effect.job.phase,

@@ -393,11 +393,11 @@ def _failure(effect: effects.Effect) -> inputs.Input:
             return inputs.HooksFailed(job, epoch, "the step broke")
         case effects.RunTurnStep(order):
             return inputs.TurnStepEnded(order, inputs.StepOutcome.FAILED, "the step broke")
-        case effects.ConvertRecords(call=call, records=records):
+        case effects.ConvertDocuments(call=call, documents=documents):
             broken = [
                 Conversion(key, one.format, one.stamp, error="the codec broke")
-                for key, one in records
+                for key, one in documents
             ]
-            return inputs.RecordsConverted(call, tuple(broken), 0.0, inputs.ObservedLatency())
+            return inputs.DocumentsConverted(call, tuple(broken), 0.0, inputs.ObservedLatency())
         case _:
             raise AssertionError(f"{effect} cannot fail")

@@ -13,7 +13,7 @@ local DATA, ABOUT, EXPIRY, PARKED, SKIPPED, COLLECTIONS = unpack(KEYS, #KEYS - 5
 local PURGED_MAX = 20 -- expired records that one request removes, unless it says otherwise
 -- While records are moved to this partition, deleted and expired ones are kept, because they prove
 -- that a copy which arrives later is outdated (R39). Deleted ones have the format '-'.
-local receives_records = false
+local receives_documents = false
 
 -- Returns format, stamp and time of expiry as text, and the position of the payload.
 local function parse(raw)
@@ -96,7 +96,7 @@ end
 
 -- Deletes some of the expired records, the oldest first.
 local function purge(most)
-  if receives_records then
+  if receives_documents then
     return
   end
   most = most or PURGED_MAX

@@ -1,7 +1,7 @@
 -- Follows _data in the scripts of a partition: the record there is a copy, its fence (R38).
 local repartition, partitions = unpack(redis.call('HMGET', KEYS[1], 'repartition', 'partitions'))
 if (repartition or '') ~= '' then
-  receives_records = text(cjson.decode(repartition).to) == partitions -- luacheck: ignore 331
+  receives_documents = text(cjson.decode(repartition).to) == partitions -- luacheck: ignore 331
 end
 
 local is_stale = stale

@@ -9,7 +9,7 @@ local record_identity, current = unpack(redis.call('HMGET', KEYS[1], 'identity',
 if record_identity ~= identity then
   return {'stale', 'fence'}
 end
-if not receives_records or current ~= layout then
+if not receives_documents or current ~= layout then
   return {'stale', 'layout'}
 end
 for i = 3, #ARGV, 5 do

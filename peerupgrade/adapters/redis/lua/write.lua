@@ -60,7 +60,7 @@ for i = 2, #ARGV, 5 do
   local expected = ARGV[i + 4]
   if expected ~= '' then
     local raw = redis.call('HGET', DATA, ARGV[i])
-    if not raw and receives_records then
+    if not raw and receives_documents then
       return {'unmoved', (i - 2) / 5}
     end
     local stamp = '0'
@@ -78,7 +78,7 @@ for i = 2, #ARGV, 5 do
   local key, format, ttl_ms = ARGV[i], ARGV[i + 1], ARGV[i + 3]
   if format == '' then
     drop(key)
-    if receives_records then
+    if receives_documents then
       bury(key)
     end
     answer[#answer + 1] = 0

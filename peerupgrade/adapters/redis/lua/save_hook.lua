@@ -1,4 +1,4 @@
--- save_step: saves the progress of a hook of the application.
+-- save_hook: saves the progress of a hook of the application.
 --
 -- Refuses an older mastership (R1), an unverified store (R16), a hook that is not due (R13) or
 -- has succeeded, and a save that arrives late. KEYS: those of _prelude, and the hash of the

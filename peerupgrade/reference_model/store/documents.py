@@ -1,9 +1,9 @@
 """Requests to read and write shared data.
 
-Theory of operation: a record consists of its format, a stamp and a payload that only the codec
+Theory of operation: a document consists of its format, a stamp and a payload that only the codec
 understands. A write names its writer and the acting version under which it was made (`Origin`). It
 is refused once either is outdated (R8). So after every member has confirmed an acting version, no
-record in an older format can appear any more, not even from a delayed write. Conversions rely on
+document in an older format can appear any more, not even from a delayed write. Conversions rely on
 that.
 
 A write is not refused because the store is unverified. Lost writes are always the latest ones, so
@@ -15,11 +15,11 @@ Before the acting version is lowered (`Downgrade`), writes in formats that the o
 read are refused. Writes that are delayed until after the downgrade are refused by R8. In a
 `Probation`, newer formats are refused, too.
 
-An expired record counts as deleted, whether or not it has been removed yet. Every write removes a
-few expired records, so the counters remain nearly exact.
+An expired document counts as deleted, whether or not it has been removed yet. Every write removes a
+few expired documents, so the counters remain nearly exact.
 
-While records are moved to this partition, deleted and expired ones are kept: they prove that a copy
-which arrives later is outdated (see `moving`).
+While documents are moved to this partition, deleted and expired ones are kept: they prove that a
+copy which arrives later is outdated (see `moving`).
 """
 
 from __future__ import annotations
@@ -33,10 +33,18 @@ from peerupgrade.core.messages.replies import (
     Unmoved,
     Written,
 )
-from peerupgrade.core.messages.requests import Delete, Fetch, Origin, Put, Scan, StoredRecord, Write
+from peerupgrade.core.messages.requests import (
+    Delete,
+    Fetch,
+    Origin,
+    Put,
+    Scan,
+    StoredDocument,
+    Write,
+)
 from peerupgrade.reference_model.store.state import DELETED, CollectionState, Transaction
 
-PURGED_MAX = 20  # expired records that one request removes, unless it says otherwise
+PURGED_MAX = 20  # expired documents that one request removes, unless it says otherwise
 # No stamp of an earlier layout is used again. write.lua also skips those of lost writes.
 _STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
 
@@ -56,26 +64,26 @@ def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
     return None
 
 
-def is_expired(tx: Transaction, record: StoredRecord) -> bool:
-    """True if the record has expired."""
-    return 0 < record.expires_at_ms <= tx.now_ms
+def is_expired(tx: Transaction, document: StoredDocument) -> bool:
+    """True if the document has expired."""
+    return 0 < document.expires_at_ms <= tx.now_ms
 
 
 def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) -> None:
-    """Remove some of the expired records, the oldest first."""
-    if tx.receives_records:  # mutant: R39 expired
+    """Remove some of the expired documents, the oldest first."""
+    if tx.receives_documents:  # mutant: R39 expired
         return
     due = sorted(
-        (record.expires_at_ms, key)
-        for key, record in collection.records.items()
-        if is_expired(tx, record)
+        (document.expires_at_ms, key)
+        for key, document in collection.documents.items()
+        if is_expired(tx, document)
     )
     for _, key in due[:most]:
         collection.drop(key)
 
 
 def write(tx: Transaction, request: Write) -> Reply:
-    """Change records, all or none."""
+    """Change documents, all or none."""
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
@@ -86,21 +94,21 @@ def write(tx: Transaction, request: Write) -> Reply:
     collection = tx.state.collections.get(request.collection, CollectionState())
     purge(tx, collection, max(PURGED_MAX, 2 * len(request.changes)))  # more than it adds
     for index, change in enumerate(request.changes):
-        known = collection.records.get(change.key)
+        known = collection.documents.get(change.key)
         # mutant: R39 expected
-        if known is None and change.expect is not None and tx.receives_records:
+        if known is None and change.expect is not None and tx.receives_documents:
             return Unmoved(index)
         stamp = known.stamp if known is not None and not is_expired(tx, known) else 0
         if change.expect not in (None, stamp):
             return Mismatch(index, stamp)
     written = Written(tuple(_change(tx, collection, change) for change in request.changes))
-    if collection.last_stamp or collection.records:
+    if collection.last_stamp or collection.documents:
         tx.state.collections[request.collection] = collection
     return written
 
 
 def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
-    """True if the version to which the cluster returns or may return could not read the records."""
+    """True if the version to which the cluster returns or may return cannot read the documents."""
     record = tx.state.record
     return record is not None and any(
         isinstance(change, Put) and record.refuses_format(change.format)
@@ -111,45 +119,49 @@ def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
 def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
     if isinstance(change, Delete):
         collection.drop(change.key)
-        if tx.receives_records:  # mutant: R39 deleted
-            collection.records[change.key] = DELETED
+        if tx.receives_documents:  # mutant: R39 deleted
+            collection.documents[change.key] = DELETED
         return 0
     collection.last_stamp = max(collection.last_stamp, tx.layout * _STAMPS_PER_LAYOUT) + 1
     expires_at_ms = tx.now_ms + change.ttl_ms if change.ttl_ms else 0
-    record = StoredRecord(change.format, collection.last_stamp, change.payload, expires_at_ms)
-    collection.store(change.key, record)
-    return record.stamp
+    document = StoredDocument(change.format, collection.last_stamp, change.payload, expires_at_ms)
+    collection.store(change.key, document)
+    return document.stamp
 
 
 def fetch(tx: Transaction, request: Fetch) -> Fetched:
-    """Read records by key."""
+    """Read documents by key."""
     collection = tx.state.collections.get(request.collection, CollectionState())
-    found = [collection.records.get(key) for key in request.keys]
-    expired = tuple(at for at, record in enumerate(found) if record and is_expired(tx, record))
-    there = (None if at in expired else record for at, record in enumerate(found))
+    found = [collection.documents.get(key) for key in request.keys]
+    expired = tuple(
+        at for at, document in enumerate(found) if document and is_expired(tx, document)
+    )
+    there = (None if at in expired else document for at, document in enumerate(found))
     return Fetched(tuple(there), expired)
 
 
 def scan(tx: Transaction, request: Scan) -> Scanned:
-    """Read some records."""
+    """Read some documents."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     cursor, page = read_page(collection, request.cursor, request.count)
     return Scanned(
         cursor,
         tuple(
-            (key, record) for key, record in page if request.expired or not is_expired(tx, record)
+            (key, document)
+            for key, document in page
+            if request.expired or not is_expired(tx, document)
         ),
     )
 
 
 def read_page(
     collection: CollectionState, cursor: str, count: int
-) -> tuple[str, list[tuple[str, StoredRecord]]]:
-    """Return the next cursor and about `count` records; "0" is the first and the last cursor.
+) -> tuple[str, list[tuple[str, StoredDocument]]]:
+    """Return the next cursor and about `count` documents; "0" is the first and the last cursor.
 
     Other cursors of this store are a dot and the last key returned.
     """
     after = cursor[1:] if cursor != "0" else None
-    keys = sorted(key for key in collection.records if after is None or key > after)
-    page = [(key, collection.records[key]) for key in keys[:count]]
+    keys = sorted(key for key in collection.documents if after is None or key > after)
+    page = [(key, collection.documents[key]) for key in keys[:count]]
     return (f".{keys[count - 1]}" if len(keys) > count else "0"), page

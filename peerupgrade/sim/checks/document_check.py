@@ -1,4 +1,4 @@
-"""S6, S9, S11: the records of the shared data, whatever the store's own counters say."""
+"""S6, S9, S11: the documents of the shared data, whatever the store's own counters say."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from peerupgrade.core.messages.replies import NoShare, Reply, Share, Stale, Written
-from peerupgrade.core.messages.requests import Convert, Put, Request, Resolve, StoredRecord, Write
+from peerupgrade.core.messages.requests import Convert, Put, Request, Resolve, StoredDocument, Write
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.reference_model import invariants
@@ -16,21 +16,21 @@ from peerupgrade.sim.machines.observed import Reading
 from peerupgrade.sim.redis_servers import SimStore
 
 
-def changes_records(request: Request) -> bool:
+def changes_documents(request: Request) -> bool:
     """True if a request can change shared data."""
     return isinstance(request, Write | Convert | Resolve)
 
 
 @dataclass(slots=True)
-class RecordCheck:
+class DocumentCheck:
     """The newest writes.
 
     Attributes:
         newest: key -> number of the newest write that the store acknowledged.
         written: key -> the numbers of all its writes since the last loss; None: it was deleted.
         losses: how often writes were lost.
-        judged: key -> the record that was checked last. Records are immutable, so each is checked
-            once.
+        judged: key -> the document that was checked last. Documents are immutable, so each is
+            checked once.
         disputed: a member has brought back another layout. Until the store is verified, nodes that
             know a later one still use that.
     """
@@ -38,7 +38,7 @@ class RecordCheck:
     newest: dict[str, int] = field(default_factory=dict)
     written: dict[str, list[int | None]] = field(default_factory=dict)
     losses: int = 0
-    judged: dict[str, StoredRecord] = field(default_factory=dict)
+    judged: dict[str, StoredDocument] = field(default_factory=dict)
     disputed: bool = False
 
     def observe(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
@@ -48,13 +48,13 @@ class RecordCheck:
                 for change in changes:
                     key, number = change.key, None
                     if isinstance(change, Put):
-                        number = self.newest[key] = _number(_records(stores)[key])
+                        number = self.newest[key] = _number(_documents(stores)[key])
                     else:
                         self.newest.pop(key, None)
                     self.written.setdefault(key, [None]).append(number)
                 return None
             case Write(), Stale():
-                return "S9"  # else it would leave a record that the conversion has passed
+                return "S9"  # else it would leave a document that the conversion has passed
             case Convert(results=done), Share() | NoShare() if done:
                 return "S11"
             case _:
@@ -62,7 +62,7 @@ class RecordCheck:
 
     def writes_lost(self, stores: Sequence[SimStore]) -> None:
         """The store has lost writes: continue from what it has."""
-        self.newest = {key: _number(record) for key, record in _records(stores).items()}
+        self.newest = {key: _number(document) for key, document in _documents(stores).items()}
         self.written = {key: [number] for key, number in self.newest.items()}
         self.judged.clear()
         self.losses += 1
@@ -79,8 +79,8 @@ class RecordCheck:
         return invariants.newest_is_read(reading.key, reading.found, written[number - 1 :])
 
     def formats(self, stores: Sequence[SimStore]) -> set[Version]:
-        """Return the formats of all records."""
-        return {parse_version(record.format) for record in _records(stores).values()}
+        """Return the formats of all documents."""
+        return {parse_version(document.format) for document in _documents(stores).values()}
 
     def problems(
         self,
@@ -90,7 +90,7 @@ class RecordCheck:
         *,
         lasting: bool,
     ) -> Iterator[str | None]:
-        """Check the records.
+        """Check the documents.
 
         Args:
             stores: the servers with shared data.
@@ -98,30 +98,30 @@ class RecordCheck:
             operating: the nodes that must be able to read them.
             lasting: False once a single server has lost writes: nothing protects data from that.
         """
-        found = _records(stores)
+        found = _documents(stores)
         formats = self.formats(stores)
         if lasting:
-            yield invariants.no_older_record(data, formats)
-            yield invariants.records_readable(formats, operating)
+            yield invariants.no_older_document(data, formats)
+            yield invariants.documents_readable(formats, operating)
         for key in self.newest.keys() - found.keys():
             yield invariants.no_write_lost(key, None, self.newest[key])
-        for key, record in found.items():
-            if self.judged.get(key) is record:
+        for key, document in found.items():
+            if self.judged.get(key) is document:
                 continue
-            self.judged[key] = record
-            _, *had = record.payload.decode().split()
+            self.judged[key] = document
+            _, *had = document.payload.decode().split()
             yield invariants.converted_once(
-                key, list(map(parse_version, had)), parse_version(record.format)
+                key, list(map(parse_version, had)), parse_version(document.format)
             )
-            yield invariants.no_write_lost(key, _number(record), self.newest.get(key))
+            yield invariants.no_write_lost(key, _number(document), self.newest.get(key))
 
 
-def _records(stores: Sequence[SimStore]) -> Mapping[str, StoredRecord]:
+def _documents(stores: Sequence[SimStore]) -> Mapping[str, StoredDocument]:
     found = [store.state.collections.get(COLLECTION) for store in stores]
-    # Newer layouts come later, and know which records were deleted.
-    known = {key: record for one in found if one for key, record in one.records.items()}
-    return {key: record for key, record in known.items() if record is not DELETED}
+    # Newer layouts come later, and know which documents were deleted.
+    known = {key: document for one in found if one for key, document in one.documents.items()}
+    return {key: document for key, document in known.items() if document is not DELETED}
 
 
-def _number(record: StoredRecord) -> int:
-    return int(record.payload.split()[0])
+def _number(document: StoredDocument) -> int:
+    return int(document.payload.split()[0])
