@@ -109,10 +109,15 @@ def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headl
     by_state: dict[str, list[str]] = {}
     for member in lasting or down:
         by_state.setdefault(member.state, []).append(member.name)
-    text = "; ".join(f"{state}: {join_names(names)}" for state, names in by_state.items())
+    text = "; ".join(_state_text(state, names) for state, names in by_state.items())
     if lasting:
         return Headline(state="urgent", text=f"Action needed: {text}")
     return Headline(state="busy", text=f"In progress: {text}")
+
+
+def _state_text(state: str, names: Sequence[str]) -> str:
+    words = {"failed": "unreachable", "standby": "on standby"}.get(state, state)
+    return f"{join_names(names)} {'is' if len(names) == 1 else 'are'} {words}"
 
 
 def _may_pass(member: Member, now_ms: int | None) -> bool:

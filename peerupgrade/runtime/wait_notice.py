@@ -45,8 +45,9 @@ class WaitNotice:
             from peerupgrade.core.explain.waiting import waiting_text  # most nodes never wait
 
             text = waiting_text(self._core, now_s, self._cluster)
-            self._due_s = now_s + (PATIENCE_S if text == self._told else _REPEAT_S)
-            if text != self._told:
+            is_new = text not in ("", self._told)
+            self._due_s = now_s + (_REPEAT_S if is_new else PATIENCE_S)
+            if is_new:
                 self._told = text
                 _log.warning("%s: %s", membership.config.id, text)
 

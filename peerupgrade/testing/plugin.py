@@ -44,7 +44,12 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     if runner is None or not iscoroutinefunction(pyfuncitem.obj):
         return None
     names = pyfuncitem._fixtureinfo.argnames  # noqa: SLF001 - as pytest itself calls a test
-    runner.run(pyfuncitem.obj(**{name: pyfuncitem.funcargs[name] for name in names}))
+    from peerupgrade.testing.standstill import StandstillError
+
+    try:
+        runner.run(pyfuncitem.obj(**{name: pyfuncitem.funcargs[name] for name in names}))
+    except StandstillError as error:  # its traceback is that of the event loop, not of the test
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
     return True
 
 

@@ -149,5 +149,5 @@ async def test_a_changed_password_suspends_nobody(agents, tmp_path):
             members = await agents.members(name)
             assert {one["operating"] for one in members.values()} == {"1.0"}
             said = (agents.directory / f"{name}.log").read_text()
-            assert "suspended" not in said
+            assert "has stopped serving" not in said
             assert "refused the user name or password" not in said

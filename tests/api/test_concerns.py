@@ -21,7 +21,7 @@ def test_blockers_that_differ_only_in_a_short_name_are_combined():
 def test_not_all_is_well_with_an_unhealthy_program_that_blocks_nothing():
     members = [Member(name="a", state="serving"), Member(name="b", state="unhealthy")]
     assert make_headline((), None, members[:1]).text == "All is well"
-    assert make_headline((), None, members).text == "Action needed: unhealthy: b"
+    assert make_headline((), None, members).text == "Action needed: b is unhealthy"
 
 
 def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():

@@ -37,7 +37,7 @@ def test_an_unhealthy_program_needs_an_operator_without_an_upgrade(run, node, co
     node.the_report = replace(node.the_report, blockers=(), snapshot=snapshot)
     code, out, _ = run(*command.split())
     assert code == 0
-    assert "Action needed: unhealthy: n1" in out
+    assert "Action needed: n1 is unhealthy" in out
 
 
 def test_status_fits_one_screen(run, node):

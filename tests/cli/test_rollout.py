@@ -244,7 +244,7 @@ def test_a_dead_node_is_shown_and_comes_before_what_needs_nobody(node, run):
     assert "waiting: see below" in out
     assert out.index("\nmember_down n2") < out.index("\nrollout, for")
     state, _, first = run("why")[1].partition("\n\n")
-    assert state.startswith("state  Action needed: member down (n2), see below")
+    assert state.startswith("state  Action needed: n2 has 1.0 and is unreachable")
     assert first.startswith("member_down n2")
 
 
@@ -294,7 +294,19 @@ def test_without_a_rollout_the_last_one_is_shown(node, run):
 )
 def test_wait_exits_with_the_outcome(node, run, end, code):
     knows(node, None, rollout_end=end)
-    assert run("upgrade", "status", "--wait")[0] == code
+    found, _, err = run("upgrade", "status", "--wait")
+    assert (found, "] 100%" in err) == (code, code == ExitCode.OK)
+
+
+@pytest.mark.parametrize("words", ["why", "status", "upgrade status"])
+@pytest.mark.parametrize("step", [TurnStep.RESTART, TurnStep.RETURN])
+def test_an_error_is_told_once_on_a_screen_and_by_a_step_of_the_guide(node, run, words, step):
+    note = "the program 'web 2.0' exited with status 1 and printed \"no such table\""
+    paused = replace(ROLLOUT, pause=Hold("n2", f"n2: {step} failed: {note}", NOW_MS))
+    knows(node, paused, replace(FAILED, step=step, note=note))
+    out = " ".join(run(*words.split())[1].split())
+    assert out.count("no such table") == 1
+    assert "return failed" not in out
 
 
 @pytest.mark.parametrize(("task_ended_ms", "code"), [(3, ExitCode.OK), (1, ExitCode.NOT_SETTLED)])

@@ -65,7 +65,7 @@ async def test_a_server_that_evicts_keys_is_logged(tmp_path, binary, name, caplo
         lock_of(server, name, is_store=True) as lock,
     ):
         await answered(lock, AcquireLock("m1", 1000))
-    assert "evicts keys when its memory is full (volatile-lru): set maxmemory-p" in caplog.text
+    assert "evicts keys when its memory is full (volatile-lru); set maxmemory-p" in caplog.text
 
 
 @pytest.mark.parametrize("fsync", ["always", "everysec", "no log at all"])

@@ -214,6 +214,8 @@ class TestList:
         assert parse_scheme(self.HASHES.text) == self.HASHES
         with pytest.raises(VersionError, match="'beef' is not in the list of versions"):
             self.HASHES.parse("beef")
+        with pytest.raises(VersionError, match=r"did you mean 'c0ffee'\?.* the setting changes"):
+            parse_scheme(self.HASHES.text).parse("coffee")
 
     def test_the_others_keep_their_order_when_the_oldest_are_dropped(self):
         dropped = Scheme("list", ("1-dropped", "0ff1ce", "c0ffee", "beef"))

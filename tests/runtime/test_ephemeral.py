@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import peerupgrade
+from peerupgrade.api.responses import members_response
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.raising.bake import EndBake
@@ -48,6 +49,12 @@ async def test_a_change_becomes_active_after_its_bake_time_in_spite_of_scaling(c
     await cluster.advance(minutes=2)
     assert await answers(new)
     assert list(cluster.store.state.members) == [new.settings.name]
+
+
+async def test_an_ephemeral_member_is_not_said_to_suspend_itself(cluster):
+    node = await start(cluster, "old", OLD)
+    (member,) = members_response(await node.operations.report(), node.status(), None).members
+    assert member.policy == "serve"
 
 
 async def test_a_rollback_in_the_bake_time_lets_it_begin_again(cluster):

@@ -116,7 +116,7 @@ class RedisLockServer:
             await line.aclose()
             raise
         for problem in silent_losses(facts):
-            _log.warning("%s: %s: %s", self._link.url, problem.text, problem.hint)
+            _log.warning("%s: %s; %s", self._link.url, problem.text, problem.hint)
         wait_s = _wait_before_voting_s(facts, self._ttl_s)
         return _Voter(line, asyncio.get_running_loop().time() + wait_s)
 

@@ -24,7 +24,7 @@ from peerupgrade.agent.config.command_line import (
     split_command,
 )
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.agent.output.program_message import and_printed
+from peerupgrade.agent.output.program_message import program_message
 from peerupgrade.agent.output.program_output import ProgramOutput
 from peerupgrade.agent.probes.takeover_probes import TakeoverProbes, warn_of_late_probes
 from peerupgrade.agent.program.handover import AdoptedProcess, RunningProgram
@@ -148,8 +148,9 @@ class ProgramRun:
             how = exit_words(self.exited.result())
         finally:
             healthy.cancel()
-        printed = and_printed(await self.output.tail())
-        raise ProgramError(f"{self.where} {how}{printed}, so {earlier} goes on")
+        message = program_message(await self.output.tail())
+        printed = f'; it printed "{message}"' if message else ""
+        raise ProgramError(f"{self.where} {how}, so {earlier} goes on{printed}")
 
 
 class ProgramStarter:

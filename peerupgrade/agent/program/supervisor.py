@@ -108,6 +108,7 @@ class Supervisor:
         self._over = False
         self._crashes = 0  # unexpected exits and failed starts
         self._last_crash = ""
+        self._how_crashed = ""  # without its output, which the log has already
         # Set by `start`.
         self._node: AgentNode
         self._url: str
@@ -405,12 +406,17 @@ class Supervisor:
                 pause_s = shortest_s
             self._log(
                 f"{self._last_crash}; the next start is in {pause_s:g} s",
-                f"The program {self._last_crash}. Its next start is in {pause_s:g} s.",
+                f"The program {self._how_crashed}. {self._next_start(pause_s)}",
             )
             stopped = await finishes_within(
                 self._waiters.until(lambda: not self._may_run()), pause_s
             )
             pause_s = shortest_s if stopped else min(longest_s, pause_s * 2)
+
+    def _next_start(self, pause_s: float) -> str:
+        if self._in_turn:
+            return "The rollout decides whether it starts again."
+        return f"Its next start is in {pause_s:g} s."
 
     async def _run_once(self) -> None:
         """Run the program from its start, or from its adoption, to its end."""
@@ -500,7 +506,7 @@ class Supervisor:
         if self._node.is_drained:  # which may mean that it ends
             self._stopped_with(how)
             return
-        self._crashed(how + and_printed(await run.output.tail()))
+        self._crashed(how, and_printed(await run.output.tail()))
 
     def _log(self, detail: str, sentence: str) -> None:
         self._node.log_event(EventName.PROGRAM, detail, sentence)
@@ -509,10 +515,10 @@ class Supervisor:
         self._node.program_changed(ProgramState.STOPPED)
         self._log(f"stopped: {how}", f"The program has been stopped. It {how}.")
 
-    def _crashed(self, how: str) -> None:
-        self._last_crash = how
+    def _crashed(self, how: str, printed: str = "") -> None:
+        self._how_crashed, self._last_crash = how, how + printed
         self._crashes += 1
-        self._node.program_changed(ProgramState.EXITED, how)
+        self._node.program_changed(ProgramState.EXITED, self._last_crash)
         self._waiters.notify()
 
 

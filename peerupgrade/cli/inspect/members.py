@@ -10,6 +10,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.show import print_item, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, plain, span
+from peerupgrade.core.model.member import rollout_of
 
 _GOSSIP_HEADINGS = ("GOSSIP", "LAST SEEN", "RTT MS", "GOSSIP ADDRESS")
 
@@ -62,7 +63,8 @@ async def members(*, target: Target = DEFAULT) -> None:
         print(f"{plain(one.name)} was excluded {ago} ago by {plain(one.by)}: {plain(one.reason)}")
     for slot in response.slots:
         since = age(slot.at_ms, now_ms)
-        print(f"{plain(slot.by)} may take {plain(slot.name)} down, for {since}")
+        owner = "the rollout" if rollout_of(slot.by) else plain(slot.by)  # its id is no version
+        print(f"{owner} may take {plain(slot.name)} down, for {since}")
 
 
 def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:

@@ -15,13 +15,18 @@ from peerupgrade.wording.sentences import counted
 
 
 def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
-    """Say what a node that does not operate waits for, and what to do; `now` is its own clock."""
+    """Say what a node that does not operate waits for, and what to do; `now` is its own clock.
+
+    The text is empty while the store has neither answered nor failed, which takes a second at most.
+    """
     status, view = node_status(node, now), node.membership.view
-    if status.store_failure or view is None:
+    if status.store_failure:
         return (
             "Waiting for the store. Start it, or check the setting `store` and the network; the"
-            f" node then continues by itself. The last error: {status.store_failure or 'no answer'}"
+            f" node then continues by itself. The last error: {status.store_failure}"
         )
+    if view is None:
+        return ""
     if not view.verified:
         return (
             "Waiting until the store can be trusted, because it is new or has restarted. That takes"

@@ -6,7 +6,6 @@ from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.wording.sentences import explained
 
 _KINDS = {str(kind): kind for kind in DecisionKind}
 # Every node logs these changes when it applies the record, so the master only says who has decided.
@@ -38,7 +37,7 @@ def commit_sentence(commit: Commit) -> str:
         fact = _RECORDED[kind].format(acting=record.acting, floor=record.floor)
         return f"As master, this node has recorded that {fact}."
     if kind in _WITH_REASON:
-        return explained(_WITH_REASON[kind], commit.inputs)
+        return f"{_WITH_REASON[kind]} ({commit.inputs})."
     if kind is DecisionKind.FORMED:
         return f"The cluster has formed and acts at {record.acting}."
     if kind is DecisionKind.CONVERTED:

@@ -286,9 +286,9 @@ class Prober:
 
 WORSE = {HealthState.HEALTHY: 0, HealthState.UNKNOWN: 1, HealthState.UNHEALTHY: 2}
 _EVENTS = {
-    HealthState.HEALTHY: (EventName.HEALTHY, "The program is healthy"),
-    HealthState.UNHEALTHY: (EventName.UNHEALTHY, "The program is unhealthy"),
-    HealthState.UNKNOWN: (EventName.UNKNOWN, "The program does not count as healthy for now"),
+    HealthState.HEALTHY: (EventName.HEALTHY, "The program is healthy now"),
+    HealthState.UNHEALTHY: (EventName.UNHEALTHY, "The program is unhealthy now"),
+    HealthState.UNKNOWN: (EventName.UNKNOWN, "The health of the program is not known for now"),
 }
 
 

@@ -330,7 +330,7 @@ def step_failed(member: Member, progress: TurnProgress) -> Blocker:
     if progress.step is TurnStep.PREPARE:
         decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
     evidence = f"{shown_step(progress.step)} failed on {name}{_note(progress)}"
-    action = f"fix what it reports, then: {decide}"
+    action = f"fix what it reports (see `peerupgrade upgrade logs {name}`), then: {decide}"
     return Blocker(step_failed.code, name, member.changed_at_ms, evidence, action)
 
 
