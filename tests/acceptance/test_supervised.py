@@ -149,7 +149,7 @@ async def test_the_program_stops_before_the_agent_leaves(agents, number):
     assert told(agents, "a")[-1] == "1.0 told to end"
     log = (agents.directory / "a.log").read_text()
     assert log.index("stopped. It exited with status 0") < log.index(
-        "suspended taken out of service"
+        "stopped serving (taken out of service)"
     )
 
 

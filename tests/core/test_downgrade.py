@@ -8,7 +8,12 @@ from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.record import Downgrade, UpgradeInProgress, is_ahead
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
-from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles, request_downgrade
+from peerupgrade.core.raising.downgrade import (
+    RequestDowngrade,
+    lower_acting,
+    obstacles,
+    request_downgrade,
+)
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
@@ -104,6 +109,8 @@ def test_formats_are_enforced_before_the_acting_version_is_lowered_and_held():
     assert lowered.downgraded_from == V("2.0")
     assert lowered.hold == Hold("ann", "downgraded from 2.0: it is slow", now.now_ms)
     assert is_ahead(lowered, now.record)
+    unexplained = replace(now.record, downgrade=replace(now.record.downgrade, reason=""))
+    assert lower_acting(unexplained, V("1.0"), 0).hold.reason == "downgraded from 2.0"
     assert not is_ahead(now.record, lowered)
 
 

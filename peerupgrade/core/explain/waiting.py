@@ -9,15 +9,18 @@ from __future__ import annotations
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons.node_reasons import no_master
 from peerupgrade.wording.sentences import counted
+
+_ELECTION_S = 60.0  # a lock server that has just started does not vote at once
 
 
 def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
     """Say what a node that does not operate waits for, and what to do; `now` is its own clock.
 
-    The text is empty while the store has neither answered nor failed, which takes a second at most.
+    The text is empty in moments that pass by themselves, such as before the store's first reply.
     """
     status, view = node_status(node, now), node.membership.view
     if status.store_failure:
@@ -33,13 +36,16 @@ def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
             " a few seconds (quarantine_s), and every earlier member must run. Start those that are"
             " down, or exclude them if they are gone for good."
         )
-    if view.record is not None and view.record.acting is None and not status.quorum_lost:
+    lacks_quorum = status.quorum_lost_s > _ELECTION_S
+    if view.record is not None and view.record.acting is None and not lacks_quorum:
         return _forming_text(node, view.record, cluster)
+    if status.rule == Rule.FORMING and not lacks_quorum and status.switching is None:
+        return ""  # the cluster has just formed, and the node is being admitted
     # A node that has just started has not heard of a master yet, which is no cause of its own.
     found = [
         one
         for one in local_blockers(status, 0, store_answers=True)
-        if one.code is not no_master.code or status.quorum_lost
+        if one.code is not no_master.code or lacks_quorum
     ]
     if found:
         return f"Waiting, because {found[0].evidence}. To do: {found[0].remedy}"
