@@ -24,6 +24,7 @@ _SESSION = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)  # commands
 _SHORTER = {
     r"--seeds \d+": "--seed 7",
     "load-test --nodes 100": "load-test --nodes 3 --versions 1 --processes 1",
+    r"python price\.py": "python price.py 2>price.log",  # a slow start adds a notice
     "--soak 1s": "--soak 0.1s",
     "sleep 1\\b": "sleep 0.2",
 }

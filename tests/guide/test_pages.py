@@ -65,7 +65,7 @@ def unexplained_terms(text):
                     yield term
 
 
-@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"concepts", "testing"}))
+@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"concepts"}))
 def test_terms_are_explained_or_linked_before_they_are_used(name):
     assert list(unexplained_terms(PAGES[name].read_text())) == []
 

@@ -29,6 +29,10 @@ async def test_the_tests_of_the_guide_pass(cluster):
     await asyncio.to_thread(tests.test_notes_survive_an_upgrade)
 
 
+async def test_the_test_of_a_gate_in_the_guide_passes(cluster):
+    await load("test_price").test_cents_wait_for_the_last_node(cluster)
+
+
 async def test_an_hour_passes_at_once(cluster):
     await cluster.start("n1", "1.0")
     before_s = asyncio.get_running_loop().time()
