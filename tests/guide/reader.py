@@ -24,10 +24,11 @@ _SESSION = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)  # commands
 _SHORTER = {
     r"--seeds \d+": "--seed 7",
     "load-test --nodes 100": "load-test --nodes 3 --versions 1 --processes 1",
-    r"python price\.py": "python price.py 2>price.log",  # a slow start adds a notice
     "--soak 1s": "--soak 0.1s",
     "sleep 1\\b": "sleep 0.2",
 }
+# A node that starts slowly says what it waits for. A page cannot show when that happens.
+_EMBEDDING = re.compile(r"python3? (price|aiohttp_app)\.py")
 _COMMAND_S = 600  # only a command that hangs takes so long
 _AGAIN_S = 0.3
 _ATTENTION = re.compile("5: (command )?peerupgrade")  # for example `why` while there are blockers
@@ -161,7 +162,7 @@ class Reader:
                 time.sleep(_AGAIN_S)
                 printed = self._type(command)
         else:
-            printed = self.run(command)
+            printed = self.run(_EMBEDDING.sub(r"\g<0> 2>>notices.log", command))
         assert wanted.fullmatch(printed.strip()), f"{command} prints:\n{printed}"
 
     def _run_in_own_terminal(self, command):
