@@ -153,7 +153,8 @@ class Reader:
         return printed
 
     def _expect(self, command, expected):
-        pattern = re.escape(expected.strip()).replace(r"\.\.\.", ".*")
+        # Where a long line is wrapped depends on the names and times in it.
+        pattern = r"\s+".join(map(re.escape, expected.split())).replace(r"\.\.\.", ".*")
         wanted, printed = re.compile(pattern, re.DOTALL), ""
 
         if _QUESTIONS.match(command):
