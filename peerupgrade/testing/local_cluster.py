@@ -49,7 +49,7 @@ class Cluster:
         disks: The disk of each node that has ever run, by the node's name.
         store: The store, which can be restarted, wiped and switched off.
         patience_s: Real seconds after which a test fails that waits in virtual time for something
-            that cannot happen. None lets it wait for ever.
+            that cannot happen. None lets it wait forever.
     """
 
     def __init__(self, seed: int = 0, store: Server | None = None) -> None:
