@@ -29,7 +29,7 @@ def start_over(
     state and the embedded store with all shared data.
 
     It refuses if a node still runs or has used an external store, which it never
-    touches. It does not know about nodes that have a state_dir of their own.
+    touches. It does not know about nodes that have a `state_dir` of their own.
 
     Examples:
         peerupgrade start-over --cluster greetings --yes
