@@ -182,7 +182,7 @@ async def test_a_program_that_cannot_be_stopped_keeps_its_version(tmp_path, monk
     versions.append("2.0")
     with monkeypatch.context() as patched:
         patched.setattr(asyncio.subprocess.Process, "send_signal", refuse)
-        with pytest.raises(ConfigError, match=r"cannot be stopped, .*: end it as root: kill \d+"):
+        with pytest.raises(ConfigError, match=r"cannot be stopped, .*; end it as root: kill \d+"):
             await program.reload()
         assert await program.read_installed() == ("1.0", "0")
     await program.reload()
