@@ -11,6 +11,7 @@ from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.agent.program.signals import release_signals
 from peerupgrade.wording import secrecy
 from tests.support.environment import allow_downloads, isolate
+from tests.support.leaks import leaked_since, open_sockets
 from tests.support.programs import program
 from tests.support.server import close_late_connections
 
@@ -62,6 +63,15 @@ def pytest_runtest_setup(item):
     for server in item.iter_markers("server"):
         program(*server.args)
     allow_downloads(allowed=item.get_closest_marker("trial") is not None)
+
+
+@pytest.fixture(autouse=True)
+def closed_sockets():
+    """A test closes its sockets. Fixtures of wider scopes come earlier, so theirs may stay."""
+    before = open_sockets()
+    yield
+    if leaked := leaked_since(before):
+        pytest.fail(f"this test has left sockets open: {leaked}", pytrace=False)
 
 
 @pytest.fixture(autouse=True)
