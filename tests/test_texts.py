@@ -48,6 +48,7 @@ OWN_FILES = {
     "cli/reference.py": "the guide",
     "cli/run/init.py": "the unit in the package",
     "guide/__init__.py": "the guide",
+    "runtime/on_demand.py": "the package's own version",
     "testing/gates.py": "Python modules, which declare their encoding",
     "ui/__init__.py": "the page in the package",
 }

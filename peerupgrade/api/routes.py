@@ -20,6 +20,7 @@ from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
+from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, NodeEvent, NodeView
 from peerupgrade.api.plain_page import plain_page
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
@@ -145,6 +146,7 @@ class Handlers:
 
     @_answers(Contract.metrics)
     async def _metrics(self, _: NoParameters) -> str:
+        await import_in_thread("peerupgrade.api.metrics")
         from peerupgrade.api.metrics import metrics_text
 
         return metrics_text(self._view)

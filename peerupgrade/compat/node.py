@@ -9,9 +9,9 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from peerupgrade.compat.names import warn
+from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import DetailsChanged, Input
 from peerupgrade.core.messages.requests import ReleaseHold, Resolve, SetHold
-from peerupgrade.core.model.events import EventName
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -65,7 +65,7 @@ class _Internals(Protocol):
 
     def feed(self, event: Input) -> None: ...
 
-    def publish(self, event: EventName, detail: str) -> None: ...
+    def publish(self, event: Emit) -> None: ...
 
     def read_installed_with(self, read: Callable[[], Awaitable[tuple[str, str]]]) -> None: ...
 
@@ -117,7 +117,7 @@ class _OldMethods:
 
     def tell(self, event: Any, detail: str) -> None:
         """Publish an event."""
-        self._internals.publish(event, detail)
+        self._internals.publish(Emit(event, detail, f"{event} {detail}"))
 
     def watch(self, watcher: Callable[[], None]) -> None:
         """Call a function whenever the state of the node may have changed."""

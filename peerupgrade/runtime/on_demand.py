@@ -47,11 +47,10 @@ def notifier_class() -> type[Notifier]:
 def server_class() -> type[HttpServer]:
     """Return the HTTP server's class. It raises the same error as `operations_class`.
 
-    The modules that the server's handlers import are loaded as well. This takes a few tenths of a
-    second, so call it in a thread.
+    The first call takes a few tenths of a second, so an application makes it in a thread.
     """
-    for name in ("runtime.operations", "runtime.doctor", "api.server", "api.metrics"):
-        _load(f"peerupgrade.{name}")
+    _load("peerupgrade.runtime.operations")
+    _load("peerupgrade.api.server")
     from peerupgrade.api.server import HttpServer
 
     return HttpServer

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.gossip_evidence import with_gossip_evidence, with_unreachable_members
@@ -310,6 +311,7 @@ class Operations:
 
     async def doctor(self) -> list[Finding]:
         """Check what this node depends on."""
+        await import_in_thread("peerupgrade.runtime.doctor")
         from peerupgrade.runtime.doctor import examine
 
         partitions = self.core.config.partitions

@@ -41,7 +41,7 @@ async def upgrade(agents, version="2.0"):
 
 async def why_says(agents, text, asked="a"):
     async def says():
-        return text in json.dumps((await agents.ask(asked, "why"))[1])
+        return json.dumps(text)[1:-1] in json.dumps((await agents.ask(asked, "why"))[1])
 
     await eventually(says)
 

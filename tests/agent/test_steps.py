@@ -524,7 +524,7 @@ async def test_a_unit_that_does_not_stay_active_is_unhealthy(systemctl, tmp_path
     unit = Systemd({"unit": "myapp.service"})
     await unit.restart(context("restart"))
     (tmp_path / "fails").touch()  # once it was looked at
-    with pytest.raises(ConfigError, match='failed with status 1 and printed "failed'):
+    with pytest.raises(ConfigError, match="failed with status 1: failed"):
         await unit.verify(context("verify"))
 
 

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from peerupgrade.adapters.redis import bus
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, ReleaseLock
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced, Refused, Unverified
@@ -19,6 +18,7 @@ from peerupgrade.core.model.record import (
 from peerupgrade.core.model.rollout import Turn
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.wire import record_changes
 from tests.contract.stage import (
     HOUR_MS,
     ROLLOUT,
@@ -98,9 +98,11 @@ class TestCommit:
     @pytest.mark.asyncio
     async def test_broadcasts_only_what_it_has_changed(self, stage, monkeypatch):
         """Otherwise every node would hear of each turn as often as any other node is upgraded."""
-        sizes, read = [], bus.broadcast_from_text
+        sizes, read = [], record_changes.broadcast_from_text
         monkeypatch.setattr(
-            bus, "broadcast_from_text", lambda text: sizes.append(len(text)) or read(text)
+            record_changes,
+            "broadcast_from_text",
+            lambda text: sizes.append(len(text)) or read(text),
         )
         await formed(stage, V1, admit(highest_level=3))
         for level in (2, 3):

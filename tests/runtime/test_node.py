@@ -14,6 +14,7 @@ from peerupgrade.core.membership.session import Membership
 from peerupgrade.errors import RefusedError
 from peerupgrade.runtime.conditions import NodeConditions
 from peerupgrade.runtime.disk_writer import disk_writer
+from peerupgrade.runtime.process_id import remember_process_id
 from peerupgrade.runtime.waiters import Waiters
 
 
@@ -85,6 +86,7 @@ async def test_a_forked_process_does_not_use_the_node(tmp_path, server, monkeypa
     async with node:
         with monkeypatch.context() as child:
             child.setattr(os, "getpid", lambda: 1)
+            remember_process_id()
             assert node.is_active("1.0")
             with pytest.raises(peerupgrade.UnavailableError, match="this one was forked"):
                 await notes.get("monday")

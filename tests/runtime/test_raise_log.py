@@ -36,14 +36,14 @@ async def test_every_node_shows_the_latest_raises(cluster):
     assert (await next(iter(cluster.nodes.values())).operations.raises())[0] == latest
 
 
-async def test_no_node_confirms_before_the_others_of_its_machine_have_switched(cluster):
+async def test_a_node_confirms_its_switch_without_a_delay(cluster):
     nodes = [await cluster.start(name, "1.0") for name in "abc"]
     for node in nodes:
         node.installed_changed("2.0")
     await nodes[0].wait_migrated("2.0")
     await cluster.advance(seconds=5)
     (timeline,) = await nodes[0].operations.raises()
-    assert timeline.switched_ms[-1] < timeline.confirmed_ms[0]
+    assert timeline.switched_ms == timeline.confirmed_ms, "no virtual time passes in between"
 
 
 async def test_only_the_latest_are_kept(cluster):

@@ -80,3 +80,9 @@ def _fetch(name):
     if done.returncode or not location(name).exists():
         pytest.fail(f"micromamba could not fetch {package}:\n{done.stdout}{done.stderr}")
     _complete(name).touch()
+
+
+if __name__ == "__main__":  # continuous integration fetches everything before the tests begin
+    for _name in PROGRAMS:
+        if not missing(_name):
+            program(_name)
