@@ -1,1 +1,1 @@
-"""The vocabulary: values that the rules and machines pass around."""
+"""The vocabulary of the core: immutable values that describe a cluster and its members."""

@@ -1,4 +1,4 @@
-"""Randomness is passed in, so that one seed determines a whole simulation."""
+"""The source of randomness. It is passed in, so that one seed determines a simulation."""
 
 from __future__ import annotations
 

@@ -31,12 +31,13 @@ class Check(Struct, frozen=True, kw_only=True):
 
 
 class Sample(Struct, frozen=True):
-    """One measurement.
+    """One measurement of a check, such as an error rate, on an upgraded node.
 
     Attributes:
-        value: of this node; None: it could not be measured.
-        others: mean of nodes without the new version; None: there is none to compare with.
-        error: why it could not be measured.
+        value: The value on this node; None if it could not be measured.
+        others: The mean of the nodes without the new version; None if there is none to compare
+            with.
+        error: Why the value could not be measured.
     """
 
     value: float | None = None
@@ -45,7 +46,12 @@ class Sample(Struct, frozen=True):
 
 
 def judge(check: Check, samples: Sequence[Sample]) -> tuple[HealthState, str]:
-    """Judge the latest samples, and say what they are if they are not good."""
+    """Compare the mean of a check's latest samples with its bounds.
+
+    Returns:
+        The resulting health, which is unknown while there are too few samples, and an explanation
+            unless it is healthy.
+    """
     values = [sample.value for sample in samples if sample.value is not None]
     if len(values) < check.samples:  # mutant: CHECK few
         error = samples[-1].error if samples else ""

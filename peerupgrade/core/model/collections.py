@@ -21,12 +21,12 @@ class CollectionView(Struct, frozen=True):
     """The store's counters of one collection, without its documents.
 
     Attributes:
-        counts: format -> number of documents.
-        parked: key -> why the document could not be converted.
-        skipped: number of documents that an operator has set aside.
-        converter: the node that converts the collection; "" if none has begun.
-        converted: number of documents converted since the last raise.
-        started_at_ms: when that conversion began.
+        counts: The number of documents in each format.
+        parked: The documents that could not be converted, by key.
+        skipped: The number of documents that an operator has set aside.
+        converter: The node that converts the collection; "" if none has begun.
+        converted: The number of documents converted since the last raise.
+        started_at_ms: When that conversion began, by the store's clock.
     """
 
     counts: Mapping[str, int] = msgspec.field(default_factory=dict)
@@ -38,7 +38,7 @@ class CollectionView(Struct, frozen=True):
 
 
 def merged(parts: Sequence[CollectionView]) -> CollectionView:
-    """Return the counters of a whole collection, whose parts are in different partitions."""
+    """Add up the counters that the partitions keep for their parts of one collection."""
     if len(parts) == 1:
         return parts[0]
     counts = Counter[str]()

@@ -6,7 +6,7 @@ from peerupgrade.wording.described import Described
 
 
 class EventName(Described):
-    """What happened."""
+    """The name of an event that a node reports, together with its meaning."""
 
     # This node
     ADMITTED = "admitted", "The store has admitted this node."

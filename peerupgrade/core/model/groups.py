@@ -1,10 +1,11 @@
 """Groups of members, which are updated only for the members that have changed.
 
-Theory of operation: in a rollout the master decides, and is scraped, after every few changes of
-thousands of members. So rules do not loop over the members. They give `grouped` a function that
-classifies one member, and the groups stay with the snapshot and its successors (see
-`Snapshot.updated`). The function sees nothing but the member and the given terms, so its result
-holds until one of them changes.
+Theory of operation: a rollout changes a few of thousands of members at a time. After each change
+the master decides again, and its metrics may be read. A loop over all members would be too slow for
+that. So rules give `grouped` a function that classifies one member, and the resulting groups are
+cached with the snapshot and its successors (see `Snapshot.updated`). The function sees nothing but
+the member and some further arguments, the "terms". Its result therefore holds until the member or a
+term changes.
 """
 
 from __future__ import annotations
@@ -31,12 +32,13 @@ _Terms = TypeVarTuple("_Terms")
 
 _NOBODY = frozenset[str]()
 _membership: Callable[[Member], MembershipState] = attrgetter("membership")
-_FEW = 16  # a sixteenth of the members is sorted faster than it is picked from all
+# Sorting up to a sixteenth of the members is faster than picking them from the sorted list.
+_FEW = 16
 
 
 @dataclass(slots=True)
 class _Grouping:
-    """What one function has returned for some members under some terms."""
+    """The cached groups of one classifying function, and the arguments that they are valid for."""
 
     terms: tuple[Any, ...]
     members: Mapping[str, Member] = field(default_factory=dict)
@@ -44,7 +46,7 @@ class _Grouping:
     groups: Mapping[Any, frozenset[str]] = field(default_factory=dict)
 
     def move(self, group_of: Mapping[str, Any]) -> None:
-        """Put members into other groups. Earlier results stay as they were."""
+        """Move members to the given groups, without changing groups that callers still hold."""
         moved = defaultdict[Any, list[str]](list)  # into each group, or out of it
         has_moved = map(ne, group_of.values(), map(self.group_of.get, group_of))
         for name in compress(group_of, has_moved):
@@ -61,13 +63,16 @@ class _Grouping:
 def grouped(
     snapshot: Snapshot, classify: Callable[[*_Terms, Member], _Group | None], *terms: *_Terms
 ) -> Mapping[_Group, frozenset[str]]:
-    """Return the names of the members in each group, in no particular order.
+    """Classify the members with a function, and return the names in each group.
+
+    The result is cached, so a later call classifies only the members that have changed.
 
     Args:
-        snapshot: of the store.
-        classify: returns the group of a member; a false value: it is in none. A function of a
-            module, not a closure: it is the key under which the groups are kept.
-        terms: its first arguments. When they change, all members are classified again.
+        snapshot: The state whose members are classified.
+        classify: Returns the group of a member, or a false value if it is in none. It must be a
+            module-level function and not a closure, because it is the key of the cache.
+        terms: The first arguments of `classify`. When they change, all members are classified
+            again.
     """
     known: _Grouping | None = snapshot.kept.get(classify)
     if known is None or known.terms != terms:
@@ -76,8 +81,8 @@ def grouped(
     if known.members is not members:
         changed, gone = _differences(snapshot, known.members)
         group_of: Callable[..., _Group | None] = classify
-        found = map(partial(group_of, *terms), changed.values())
-        known.move(dict(zip(changed, found, strict=True)) | gone)
+        new_groups = map(partial(group_of, *terms), changed.values())
+        known.move(dict(zip(changed, new_groups, strict=True)) | gone)
         known.members = members
     return known.groups
 
@@ -87,49 +92,56 @@ def _differences(
 ) -> tuple[Mapping[str, Member], dict[str, None]]:
     """Return the members that are new or have changed, and the names of those that are gone.
 
-    Most groupings were last updated together, so the next one gets the same result.
+    Most groupings were last updated at the same time, so the result is cached for the next call.
     """
     members, last = snapshot.members, snapshot.kept.get(_differences)
     if last is None or last[0] is not before or last[1] is not members:
-        if list(members) == list(before):  # as usual; this spares thousands of lookups
+        # The usual case, in which thousands of lookups can be saved.
+        if list(members) == list(before):
             earlier: Iterable[Member | None] = before.values()
             gone = {}
         else:
             earlier, gone = map(before.get, members), dict.fromkeys(before.keys() - members.keys())
         names = compress(members, map(is_not, members.values(), earlier))
-        found = {name: members[name] for name in names}, gone
-        last = snapshot.kept[_differences] = (before, members, found)
+        differences = {name: members[name] for name in names}, gone
+        last = snapshot.kept[_differences] = (before, members, differences)
     return last[2]
 
 
 def names_where(
     snapshot: Snapshot, test: Callable[[*_Terms, Member], bool], *terms: *_Terms
 ) -> frozenset[str]:
-    """Return the names of the members that pass a test; arguments as for `grouped`."""
+    """Return the names of the members for which `test(*terms, member)` is true.
+
+    The result is cached as in `grouped`, so `test` must be a module-level function.
+    """
     return grouped(snapshot, test, *terms).get(True, _NOBODY)
 
 
 def members_where(
     snapshot: Snapshot, test: Callable[[*_Terms, Member], bool], *terms: *_Terms
 ) -> list[Member]:
-    """List the members that pass a test, by name; arguments as for `grouped`."""
+    """List the members for which `test(*terms, member)` is true, sorted by name.
+
+    The result is cached as in `grouped`, so `test` must be a module-level function.
+    """
     return by_name(snapshot, names_where(snapshot, test, *terms))
 
 
 def by_name(snapshot: Snapshot, names: AbstractSet[str]) -> list[Member]:
-    """List some members in the natural order of their names."""
+    """List the members with these names in natural order, in which n2 precedes n10."""
     return list(map(snapshot.members.__getitem__, in_order(snapshot, names)))
 
 
 def in_order(snapshot: Snapshot, names: AbstractSet[str], most: int | None = None) -> list[str]:
-    """Sort the names of some members naturally; return the first `most`, or all."""
+    """Sort names of members naturally (n2 before n10); return the first `most`, or all."""
     if len(names) * _FEW < len(snapshot.members):
         return sorted(names, key=natural_key)[:most]
     return list(islice(filter(names.__contains__, sort_naturally(snapshot.members)), most))
 
 
 def join_members(snapshot: Snapshot, names: AbstractSet[str], most: int = NAMES_MAX) -> str:
-    """Join the names of some members, as `join_names` does."""
+    """Join names of members for a message, such as "n1, n2 and 7 more"."""
     return join_first(in_order(snapshot, names, most), len(names))
 
 
@@ -140,7 +152,11 @@ def record_without_turns(snapshot: FormedSnapshot) -> FormedRecord: ...
 @overload
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord: ...
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
-    """Return the record as a term for `grouped`: without what every commit of a rollout changes."""
+    """Return the cluster record without the fields that every commit of a rollout changes.
+
+    These are the revision and the progress of node upgrades ("turns"). The rest rarely changes, so
+    passing it to `grouped` keeps the cached groups valid.
+    """
     return _record_without_turns(snapshot)
 
 
@@ -164,11 +180,12 @@ def by_membership(snapshot: Snapshot) -> Mapping[MembershipState, frozenset[str]
 def by_installed(snapshot: Snapshot) -> list[tuple[Version, frozenset[str]]]:
     """List each installed version, oldest first, with the names of its members.
 
-    Every spelling and every build has an entry of its own.
+    Different spellings and builds of a version have separate entries.
     """
     groups = grouped(snapshot, _installed)
     return [(Version(*version), groups[version]) for version in sorted(groups)]
 
 
 def _installed(member: Member) -> tuple[str, str] | None:
+    # Every registered member counts, however long it has been silent (R5).
     return member.installed.key, member.installed.text  # mutant: R5

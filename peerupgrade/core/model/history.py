@@ -1,7 +1,7 @@
-"""Kinds of entries in the history that operators and nodes cause.
+"""The kinds of entries that operators and nodes add to the cluster's history.
 
-Those of the master are in `core/raising/acting.py`. The Lua scripts write the same texts; the
-contract tests compare them.
+The kinds for the master's decisions are in `core/raising/acting.py`. The Lua scripts write the same
+texts, and the contract tests compare them.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from peerupgrade.wording.described import Described
 
 
 class HistoryKind(Described):
-    """What was changed. Some are followed by a version or the name of a node."""
+    """The kind of an entry in the history. In the store, a version or a name may follow it."""
 
     CREATED = "created", "The first node has created the cluster record."
     MASTER = "master", "A node has become master."
@@ -43,7 +43,7 @@ class HistoryKind(Described):
 
 
 def kind_of(stored: str) -> HistoryKind | None:
-    """Decode the stored kind of an entry, which a version or the name of a node may follow.
+    """Decode the kind of a history entry from its stored text, such as "rollout to 2.0".
 
     Returns:
         None for the decisions of a master, and for kinds that only a newer release knows.
@@ -53,6 +53,6 @@ def kind_of(stored: str) -> HistoryKind | None:
 
 
 def change_text(kind: str, before: str | None, after: str | None, inputs: str) -> str:
-    """Describe a change: its kind, the acting version if that changed, and the reasons."""
+    """Describe a history entry by its kind, any change of the acting version, and its reasons."""
     raised = "" if (before or None) == (after or None) else f" {before or '-'} -> {after or '-'}"
     return f"{kind}{raised} ({inputs})" if inputs else f"{kind}{raised}"

@@ -6,20 +6,21 @@ from msgspec import Struct
 
 
 class Hold(Struct, frozen=True):
-    """An operator's hold or pause."""
+    """Who has held the acting version or paused some work, why, and for how long."""
 
     by: str
     reason: str
     at_ms: int
-    until_ms: int = 0  # 0: until it is released
+    until_ms: int = 0  # 0 means until it is released
 
 
 class Freeze(Struct, frozen=True):
     """A period in which no rollout takes a node down, and the acting version does not rise.
 
     Attributes:
-        period: as the operator gave it; see `dates`. It identifies the freeze.
-        begins_at_ms, ends_at_ms: the same by the store's clock.
+        period: The dates as the operator gave them (see `core/calendar/dates.py`). This text
+            identifies the freeze.
+        begins_at_ms, ends_at_ms: The same period on the store's clock.
     """
 
     period: str

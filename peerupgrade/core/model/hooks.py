@@ -1,4 +1,7 @@
-"""Hooks that the application registers, and their progress. Released names call them steps."""
+"""Hooks, the functions that run once for the cluster, and their progress.
+
+Names that are released or stored call them steps.
+"""
 
 from __future__ import annotations
 
@@ -10,31 +13,34 @@ from peerupgrade.core.model.versions import Version
 
 
 class HookPhase(StrEnum):
-    """When hooks of the application run."""
+    """When a hook runs: before the acting version rises, or afterwards as a migration."""
 
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
     MIGRATION = "migration"  # after all members have settled, before the data version rises
 
     @property
     def command(self) -> str:
-        """Name of an agent's hook that runs for every version; members announce it like a phase."""
+        """The name under which an agent announces that it has a command for this phase.
+
+        Unlike the hook of a program, such a command runs for every version.
+        """
         return f"{self}_command"
 
 
-REVERSIBLE = "reversible"  # last checkpoint of a command that leaves the way back open
+# The final checkpoint of a migration command that still allows a downgrade.
+REVERSIBLE = "reversible"
 
 
 class HookState(Struct, frozen=True):
     """Progress of one hook of the application.
 
     Attributes:
-        phase, version: when and for which version it runs.
-        name: of the hook.
-        checkpoint: JSON that only the hook understands.
-        done, total: its progress in units of its own; a total of 0: unknown.
-        finished: whether it has succeeded; it never runs again.
-        failure: why its last run failed.
-        number: of the latest save; older ones that arrive late are refused.
+        phase, version: When and for which version the hook runs.
+        checkpoint: Where the hook continues, as JSON that only the hook understands.
+        done, total: The progress, in units that the hook chooses. A total of 0 means unknown.
+        finished: Whether the hook has succeeded, after which it never runs again.
+        failure: Why its last run failed.
+        number: The sequence number of the latest save. Older saves that arrive late are refused.
     """
 
     phase: str
@@ -51,15 +57,16 @@ class HookState(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """Unique key of the hook in its cluster."""
+        """The key under which the hook's progress is stored: its phase, version and name."""
         return f"{self.phase} {self.version.key} {self.name}"
 
     @property
     def forbids_downgrade(self) -> bool:
         """True if the cluster may not return to a version below that of the hook.
 
-        Commands run for every version, so they would forbid every downgrade. One that runs before a
-        raise must suit the older version anyway, and a migration says whether it has.
+        Every hook of a program forbids that. The commands of agents run for every version, so the
+        same rule would forbid all downgrades. A command that runs before a raise must be compatible
+        with the older version anyway, and a migration command reports whether it is reversible.
         """
         if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
             return True
@@ -67,17 +74,23 @@ class HookState(Struct, frozen=True):
 
 
 def command_hook_name(phase: HookPhase, downgrades: int) -> str:
-    """Name the hook of a command; each downgrade gives it a new name, so that it runs again."""
+    """Return the hook name under which an agent's command is recorded in the store.
+
+    The name contains the number of downgrades, so that the command runs again after each.
+    """
     return f"{phase.command} #{downgrades + 1}"
 
 
 class Job(Struct, frozen=True):
-    """The hooks of one phase that a raise requires: those of the versions in (above, upto]."""
+    """The hooks of one phase that must run when the acting version rises.
+
+    These are the hooks of all versions newer than `above`, up to and including `upto`.
+    """
 
     phase: HookPhase
     above: Version
     upto: Version
 
     def covers(self, phase: str, version: Version) -> bool:
-        """True if the hooks of this phase and version belong to the job."""
+        """True if the hooks of this phase and version are among those that must run."""
         return phase == self.phase and self.above < version <= self.upto

@@ -46,5 +46,5 @@ BAKE_TIME = Level(4)
 
 
 def level_with(partitions: int) -> int:
-    """Return the lowest level of a cluster whose shared data has so many partitions."""
+    """Return the lowest protocol level that supports this number of partitions."""
     return int(PARTITIONS) if partitions > 1 else LOWEST_LEVEL

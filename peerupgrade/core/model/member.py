@@ -17,7 +17,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class MembershipState(StrEnum):
-    """Whether a registered member may operate."""
+    """Whether a registered member serves, waits on standby, or is away for an upgrade."""
 
     SERVING = "serving"
     STANDBY = "standby"  # counts for the acting version, but may not operate yet
@@ -36,10 +36,10 @@ class Health(Struct, frozen=True):
     """Health of a member's program.
 
     Attributes:
-        state: the worse one of its probes and of its uptime.
-        note: why it is not healthy.
-        required: whether an unhealthy program holds the acting version (R33).
-        restarts: unexpected exits since its agent was started.
+        state: The worst result of its probes, its uptime and its checks.
+        note: Why the program is not healthy.
+        required: Whether the acting version may rise only while the program is healthy (R33).
+        restarts: The number of unexpected exits since its agent was started.
     """
 
     state: HealthState
@@ -49,12 +49,16 @@ class Health(Struct, frozen=True):
 
     @property
     def waits_for(self) -> HealthWait | None:
-        """The harmless reason why the state is still unknown, if there is one."""
+        """The harmless reason, such as too few samples, why the health is unknown; or None."""
         return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
 
 
 class Member(Struct, frozen=True):
-    """One registered node as the store knows it."""
+    """One registered node as the store knows it.
+
+    Each start of a node proves its identity with a random `token`, and the store numbers its
+    registration with a new `incarnation`.
+    """
 
     id: str
     incarnation: int
@@ -64,17 +68,18 @@ class Member(Struct, frozen=True):
     membership: MembershipState = MembershipState.STANDBY
     acknowledged_revision: int = 0
     operating: Version | None = None
-    operating_revision: int = 0  # the record by which it has confirmed to operate
-    # How long before that it had this record on disk, and how long before it began to operate.
+    operating_revision: int = 0  # the revision of the record with which it confirmed `operating`
+    # How long before that confirmation it saved the record to disk, and how long before the
+    # confirmation it began to operate.
     delays_ms: tuple[int, int] = (0, 0)
     failure: str = ""  # why it could not switch; rules read `obstacle` instead
-    turn_progress: TurnProgress | None = None  # of its latest upgrade
-    health: Health | None = None  # None: it is not monitored
-    preparation: TurnProgress | None = None  # the latest of this start, for a rollout
-    lease_ms: int = 0  # 0: its registration never ends by itself
+    turn_progress: TurnProgress | None = None  # the progress of its latest upgrade
+    health: Health | None = None  # None if its program is not monitored
+    preparation: TurnProgress | None = None  # its latest prepare step since it started
+    lease_ms: int = 0  # 0 if its registration never expires
     lease_until_ms: int = 0
     address: str = ""
-    gossip: str = ""  # `host:port` of its gossip; "": it does not gossip
+    gossip: str = ""  # the `host:port` of its gossip; "" if it does not gossip
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # The collections that its program can convert, each with the formats that it knows.
@@ -84,37 +89,40 @@ class Member(Struct, frozen=True):
     # Levels of the protocol that its release speaks; see `levels`.
     lowest_level: int = LOWEST_LEVEL
     highest_level: int = LOWEST_LEVEL
-    release: str = ""  # of peerupgrade, for people
+    release: str = ""  # its release of peerupgrade, only for display
     prepares: bool = False  # whether it has a prepare step
     bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
-    ephemeral: Annotated[bool, levels.ANY] = False  # for people; no rule of the store reads it
-    number: int = 0  # of its latest request; older ones that arrive late are refused
-    verification: int = 0  # id of the quarantine in which it last attached
+    ephemeral: Annotated[bool, levels.ANY] = False  # only for display; no rule reads it
+    # The sequence number of its latest request. Older requests that arrive late are refused.
+    number: int = 0
+    # The id of the last quarantine of the store in which it has sent its saved state.
+    verification: int = 0
     joined_at_ms: int = 0
     changed_at_ms: int = 0
     health_since_ms: int = 0  # when the state of its health last changed
 
     @property
     def obstacle(self) -> SwitchObstacle | None:
-        """What keeps the member from confirming the acting version, if it reports anything."""
+        """The reason that the member gives for not confirming the acting version, if any."""
         failure = read_failure(self.failure)
         return None if failure is None else failure.obstacle
 
     @property
     def obstacle_detail(self) -> str:
-        """The operation, the revision or the error that is the obstacle; "" if there is none."""
+        """The operation, schema revision or error that delays the member's switch; or ""."""
         failure = read_failure(self.failure)
         return "" if failure is None else failure.detail
 
     def gossips_here(self, unverified_since_ms: int) -> bool:
-        """True if its gossip address is from this server process.
+        """True if the member has a gossip address that it registered with this very store.
 
-        A copy of a store also has the addresses of the cluster that it was copied from.
+        A store that was copied from another cluster also has the addresses of that cluster's nodes.
+        So an address counts only if the member has changed since the store last became unverified.
         """
         return bool(self.gossip) and self.changed_at_ms >= unverified_since_ms
 
     def has_lease_ended(self, now_ms: int) -> bool:
-        """True once its lease has expired; `now_ms` is the store's clock."""
+        """True once the member's lease has expired; `now_ms` is on the store's clock."""
         return self.lease_ms > 0 and now_ms >= self.lease_until_ms
 
 
@@ -122,12 +130,12 @@ _ROLLOUT = "rollout "
 
 
 def slot_owner(rollout_id: str) -> str:
-    """Return the owner's name under which a rollout takes slots."""
+    """Return the owner name under which a rollout gets slots to take members down."""
     return _ROLLOUT + rollout_id
 
 
 def rollout_of(owner: str) -> str:
-    """Return the id of the rollout that takes slots under this name; "" if none does."""
+    """Return the id of the rollout behind the owner name of a slot; "" for any other owner."""
     return owner.removeprefix(_ROLLOUT) if owner.startswith(_ROLLOUT) else ""
 
 
@@ -137,17 +145,17 @@ class Slot(Struct, frozen=True):
     id: str
     by: str
     at_ms: int
-    incarnation: int  # of the member when the slot was taken
+    incarnation: int  # the member's incarnation when the slot was taken
     was_away: bool = False  # whether that incarnation, or its program, has been down since
 
     @property
     def rollout_id(self) -> str:
-        """The rollout that owns the slot; "" if an operator's tool does."""
+        """The id of the rollout that owns the slot; "" if an operator's tool owns it."""
         return rollout_of(self.by)
 
 
 class Tombstone(Struct, frozen=True):
-    """An excluded member. Its incarnation never returns."""
+    """The note that a member was excluded, which keeps that start of it from returning."""
 
     id: str
     incarnation: int
@@ -166,7 +174,7 @@ def is_healthy(health: Health | None) -> bool:
 
 
 def health_text(health: Health) -> str:
-    """Describe a program's health, as a predicate: "is unhealthy: ..."."""
+    """Describe a program's health in words that follow its name, such as "is unhealthy: ..."."""
     restarts = f", restarted {health.restarts} times" if health.restarts > 1 else ""
     match health.state:
         case HealthState.HEALTHY:

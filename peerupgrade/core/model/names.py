@@ -1,4 +1,4 @@
-"""Text for terminals: natural sort order, and escaped control characters."""
+"""Names in text for people: natural sort order, short lists and safe characters."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ NaturalKey: TypeAlias = tuple[tuple[str | int, ...], str]
 @lru_cache(maxsize=65536)
 def natural_key(name: str) -> NaturalKey:
     """Sort key that compares numbers in names by value, so that n2 precedes n10."""
-    parts = _DIGITS.split(name)
-    return tuple(int(part) if at % 2 else part for at, part in enumerate(parts)), name
+    pieces = _DIGITS.split(name)
+    return tuple(int(piece) if at % 2 else piece for at, piece in enumerate(pieces)), name
 
 
 def sort_naturally(names: Iterable[str]) -> list[str]:
-    """Sort names by `natural_key`."""
+    """Sort names so that numbers in them compare by value: n2 precedes n10."""
     return list(_sorted_names(tuple(names)))
 
 
@@ -33,12 +33,12 @@ def _sorted_names(names: tuple[str, ...]) -> Sequence[str]:
 
 
 def join_names(names: Collection[str], most: int = NAMES_MAX) -> str:
-    """Join names to a list, shortened to the first `most`."""
+    """Sort names and join at most `most` of them, as in "n1, n2 and 7 more"."""
     return join_first(sorted(names, key=natural_key)[:most], len(names))
 
 
 def join_first(first: Sequence[str], count: int) -> str:
-    """Join the first of `count` names."""
+    """Join the names in `first` with commas, and say how many more of `count` there are."""
     shown, more = ", ".join(first), count - len(first)
     return f"{shown} and {more} more" if more else shown
 

@@ -14,7 +14,10 @@ from msgspec import Struct
 
 
 class SwitchObstacle(Enum):
-    """What keeps a member from confirming the acting version. The value begins the stored text."""
+    """What keeps a member from confirming the acting version.
+
+    Each value is the prefix of the text that is stored in `Member.failure`.
+    """
 
     RUNNING_OPERATION = "waits for "  # a guarded operation of the previous version
     EARLY_CONTRACTION = "misses what was removed by "  # a revision of a database schema
@@ -22,14 +25,17 @@ class SwitchObstacle(Enum):
 
 
 class SwitchFailure(Struct, frozen=True):
-    """The meaning of `Member.failure`. The detail names the operation, revision or error."""
+    """Why a member has not switched to the acting version, decoded from `Member.failure`.
+
+    The detail names the running operation, the schema revision or the error.
+    """
 
     obstacle: SwitchObstacle
     detail: str
 
     @property
     def text(self) -> str:
-        """The value as it is stored."""
+        """The text that is stored in `Member.failure` for this failure."""
         return self.obstacle.value + self.detail
 
 
@@ -53,13 +59,16 @@ _SAMPLES = " samples"
 
 
 def samples_note(check: str, taken: int, needed: int, error: str) -> str:
-    """Return the note of a check that has too few samples; `error` is of its last measurement."""
+    """Return the health note for a check that has too few samples so far.
+
+    `error` says why its last measurement failed, if it did.
+    """
     note = f"{check} has {taken} of {needed}{_SAMPLES}"
     return f"{note} ({error})" if error else note
 
 
 def read_wait(note: str) -> HealthWait | None:
-    """Decode the note of an unknown health; return None if it has another reason."""
+    """Decode the harmless reason in the note of an unknown health; None for any other note."""
     if note == BAKE_NOTE:
         return HealthWait.BAKE
     return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None

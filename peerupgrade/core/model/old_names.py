@@ -1,4 +1,4 @@
-"""Base classes that keep what older releases offered on values of the core.
+"""Base classes that keep the attributes that older releases offered on core types.
 
 They belong to `compat` by their subject, but the core may not import that package.
 """
@@ -15,7 +15,7 @@ from msgspec import NODEFAULT, Struct
 
 
 class _DataclassFields:
-    """Describes the fields of a struct as a dataclass does, when somebody first asks."""
+    """A descriptor that presents the fields of a struct as dataclass fields, built on first use."""
 
     def __get__(self, instance: object, kind: type[Struct]) -> Any:
         return _dataclass_fields(kind)

@@ -1,7 +1,7 @@
 """Partitions of the shared data, each of which can be on another server.
 
-Theory of operation: a cluster with partitions stores each collection as several ones, one in each
-partition. Conversions, scans and counters treat them like any other collections.
+Theory of operation: a cluster with partitions stores each collection as several "parts", one in
+each partition. Conversions, scans and counters treat a part like any other collection.
 
 A `Layout` says how many partitions there are. While their number changes, documents can be in two
 layouts; see `core/raising/repartition.py`.
@@ -14,18 +14,19 @@ from zlib import crc32
 from msgspec import Struct
 
 PARTITIONS_MAX = 1024
-CLUSTER_SLOTS = 16_384  # of every Redis Cluster
-_SEPARATOR = " "  # no collection has one in its name
+CLUSTER_SLOTS = 16_384  # the number of hash slots in every Redis Cluster
+_SEPARATOR = " "  # no name of a collection contains a space
 
 
 class Layout(Struct, frozen=True):
-    """How the shared data is divided.
+    """How the shared data is divided into partitions.
 
     Attributes:
-        number: grows with each change, so that no two layouts use the same keys.
-        partitions: how many there are. The first layout may have none: then its only place is the
+        number: Grows with each change, so that no two layouts use the same keys.
+        partitions: The number of partitions. If the first layout has just one, the data is in the
             cluster's own store.
-        generation: of the cluster; "" for the first layout, which a new cluster takes over.
+        generation: The id of the cluster. It is "" for the first layout, so that a new cluster
+            takes that data over.
     """
 
     number: int = 0
@@ -34,32 +35,33 @@ class Layout(Struct, frozen=True):
 
     @property
     def is_own_store(self) -> bool:
-        """True if the shared data is in the cluster's own store."""
+        """True if the shared data is not partitioned, but is in the store of the cluster itself."""
         return self.number == 0 and self.partitions == 1
 
     @property
     def places(self) -> tuple[Place | None, ...]:
-        """All places of shared data; None: the cluster's own store."""
+        """All partitions of this layout; a single None stands for the cluster's own store."""
         if self.is_own_store:
             return (None,)
         return tuple(Place(self, partition) for partition in range(self.partitions))
 
     def place_of(self, key: str) -> Place | None:
-        """Return the place of a key."""
+        """Return the partition that holds a key; None stands for the cluster's own store."""
         return None if self.is_own_store else Place(self, partition_of(key, self.partitions))
 
 
 class Place(Struct, frozen=True):
-    """A partition of a layout."""
+    """A place where shared data is stored: one partition of one layout."""
 
     layout: Layout
     partition: int
 
 
 def partition_of(key: str, partitions: int) -> int:
-    """Return the partition of a key.
+    """Return the number of the partition that a key is hashed to.
 
-    If the key has a text in braces, only that counts: `{ann}:1` and `{ann}:2` are together.
+    As with the hash tags of Redis Cluster, only the text in braces counts if the key has any. So
+    `{ann}:1` and `{ann}:2` are in the same partition.
     """
     _, opened, rest = key.partition("{")
     tag, closed, _ = rest.partition("}")
@@ -68,11 +70,14 @@ def partition_of(key: str, partitions: int) -> int:
 
 
 def part_name(collection: str, partition: int) -> str:
-    """Return the name of the part of a collection that is in a partition."""
+    """Return the name under which one partition's share of a collection is tracked."""
     return f"{collection}{_SEPARATOR}{partition}"
 
 
 def split_part_name(name: str) -> tuple[str, int | None]:
-    """Return the collection and the partition of a part; None: the collection has no partitions."""
+    """Split the name of a collection's part into the collection and the partition number.
+
+    The number is None if the collection is not partitioned.
+    """
     collection, _, partition = name.partition(_SEPARATOR)
     return collection, int(partition) if partition else None

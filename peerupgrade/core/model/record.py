@@ -26,14 +26,14 @@ from peerupgrade.core.model.versions import Version
 
 
 class UpgradeInProgress(Struct, frozen=True):
-    """An upgrade is in progress while a member has a version above the acting one installed."""
+    """An upgrade that has begun, because a member has a release above the acting version."""
 
     before: str  # the acting version at its start
     started_at_ms: int
 
 
 class CompletedUpgrade(Struct, frozen=True):
-    """The last completed upgrade."""
+    """The summary of the last completed upgrade: its versions, its start and its end."""
 
     before: str
     version: str
@@ -50,14 +50,14 @@ class Downgrade(Struct, frozen=True):
     """An operator's request to lower the acting version. The master decides about it.
 
     Attributes:
-        version: the acting version to return to.
-        by, reason, at_ms: author, reason and time of the request.
-        formats: of records that this version can read, as far as they are in use or known to a
-            member.
-        formats_enforced: whether writes in other formats are refused. A commit sets it after it has
-            found no record in another format.
-        rollout: begins together with the lower acting version, and installs it; None: the members
-            keep their software.
+        version: The acting version to return to.
+        by, reason, at_ms: The author, reason and time of the request.
+        formats: The formats of documents that this version can read, among those that are in use or
+            known to a member.
+        formats_enforced: Whether writes in other formats are refused. A commit sets it after it has
+            found no document in another format.
+        rollout: The rollout that installs the version, and begins when the acting version is
+            lowered. With None, the members keep their software.
     """
 
     version: Version
@@ -70,13 +70,16 @@ class Downgrade(Struct, frozen=True):
 
 
 class Probation(Struct, frozen=True):
-    """Provisional behaviour of the next version, before the acting version rises; see `probation`.
+    """A trial period in which the next version's behaviour is on, but can be taken back.
+
+    It precedes the raise of the acting version; see `core/raising/probation.py`.
 
     Attributes:
-        version: the next acting version.
-        began_at_ms: by the store's clock.
-        formats: newer ones than that of the acting version. No record may be written in them.
-        is_over: whether its time has passed, and the raise continues.
+        version: The next acting version.
+        began_at_ms: Its start, by the store's clock.
+        formats: The formats that are newer than the acting version. No document may be written in
+            them.
+        is_over: Whether its time has passed, so that the raise continues.
     """
 
     version: Version
@@ -86,7 +89,10 @@ class Probation(Struct, frozen=True):
 
 
 class Bake(Struct, frozen=True):
-    """The time for which all members must have the next version; see `core/raising/bake.py`."""
+    """The waiting time in which all members must run the next version before it is activated.
+
+    `core/raising/bake.py` has the rules.
+    """
 
     version: Version
     began_at_ms: int
@@ -95,12 +101,15 @@ class Bake(Struct, frozen=True):
 
 
 class Repartition(Struct, frozen=True):
-    """A change of the number of partitions; see `core/raising/repartition.py`.
+    """A change of the number of partitions of the shared data, while it is in progress.
+
+    `core/raising/repartition.py` describes its phases.
 
     Attributes:
-        before, to: the numbers of partitions.
-        by, reason, at_ms: author, reason and time of the request.
-        revision: of the record that announced it. Every member must have acknowledged that.
+        before, to: The old and the new number of partitions.
+        by, reason, at_ms: The author, reason and time of the request.
+        revision: The revision of the cluster record that announced the change. Every serving member
+            must acknowledge it first.
     """
 
     before: int
@@ -114,7 +123,8 @@ class Repartition(Struct, frozen=True):
 class ClusterRecord(OldClusterRecord, frozen=True):
     """The state that the cluster agrees on; the versions are None until it has formed.
 
-    Rules that need the versions take a `FormedRecord`.
+    Rules that need the versions take a `FormedRecord`. The `generation` is a random id of the
+    cluster. The `revision` grows with each change, and the `epoch` with each new master.
     """
 
     generation: str
@@ -122,7 +132,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     epoch: int = 0
     master: str = ""
     acting: Version | None = None
-    floor: Version | None = None  # admission floor; above `acting` during a raise
+    floor: Version | None = None  # the oldest release that may join; above `acting` during a raise
     prepared: Version | None = None  # the version whose `before` hooks have succeeded
     data: Version | None = None
     lowest: Version | None = None  # the highest "lowest supported" of the members
@@ -132,94 +142,108 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     floor_at_ms: int = 0
     raised_at_ms: int = 0
     hold: Hold | None = None
-    pause: Hold | None = None  # of the conversion of shared data
+    pause: Hold | None = None  # a pause of the conversion of shared data
     upgrade: UpgradeInProgress | None = None
     completion: CompletedUpgrade | None = None
     rollout: Rollout | None = None
     rollout_end: EndedRollout | None = None
     task_end: Annotated[EndedRollout | None, levels.TASKS] = (
-        None  # apart, because the last upgrade may be rolled back
+        None  # separate, because the last upgrade may still be rolled back
     )
     downgrade: Downgrade | None = None
     downgrades: int = 0  # how often the acting version was lowered; see `acting_order`
-    downgraded_from: Version | None = None  # until all members have confirmed a downgrade
+    downgraded_from: Version | None = None  # set until all members have confirmed a downgrade
     bootstrap_expect: int = 1
     created_at_ms: int = 0
     identity: str = ""  # the server process on which this record was last verified
-    # Id of that verification; members that missed it must confirm their membership.
+    # The id of that verification. Members that missed it must confirm their membership.
     verification: int = 0
     # Phase and version of the members' hooks for this raise, until its data is converted.
     announced_steps: tuple[tuple[str, Version], ...] = ()
-    scheme: str = PEP440.text  # R35: the version scheme of all members; see `Scheme.text`
-    level: int = LOWEST_LEVEL  # R36: of the protocol; see `levels`
-    level_revision: int = 0  # of the record that raised it
+    scheme: str = PEP440.text  # the version scheme of all members (R35); see `Scheme.text`
+    level: int = LOWEST_LEVEL  # the protocol level (R36); see `levels`
+    level_revision: int = 0  # the revision that raised the level
     freezes: Annotated[tuple[Freeze, ...], levels.SCHEDULES] = ()
     probation: Annotated[Probation | None, levels.SCHEDULES] = None
-    withdrawn_revision: int = 0  # of the record that took the last probation back
-    partitions: Annotated[int, levels.PARTITIONS] = 1  # of the shared data; see `partitions`
+    withdrawn_revision: int = 0  # the revision that took the last probation back
+    partitions: Annotated[int, levels.PARTITIONS] = 1  # how many the shared data has
     layout: int = 0  # the number of the layout; odd while no shared data may be written (R39)
     repartition: Annotated[Repartition | None, levels.PARTITIONS] = None
-    # Era and members' revision of the last exclusion, if there are partitions; see `store/fence`.
+    # The era and the members' revision of the last exclusion, if there are partitions. They use it
+    # to forget excluded writers; see `reference_model/store/fence.py`.
     exclusion: tuple[int, int] = (0, 0)
     bake: Annotated[Bake | None, levels.BAKE_TIME] = None
 
     @property
     def era(self) -> int:
-        """Sort key of everything that the cluster's store has had, across its losses.
+        """A number that grows each time the store is verified or gets a new cluster.
 
-        What it has lost does not count once it was verified again, or has begun another cluster.
-        Both are numbered by its clock.
+        Revisions can repeat after the store has lost writes. Comparing the era first puts the lost
+        state before everything that followed. Both events are numbered by the store's clock.
         """
         return max(self.verification, self.created_at_ms)
 
     @property
     def order(self) -> tuple[int, int]:
-        """Sort key of the records of one generation."""
+        """The revision and epoch, by which the records of one cluster sort from old to new."""
         return (self.revision, self.epoch)
 
     @property
     def next_id(self) -> str:
-        """The id of a rollout or a turn that begins with the next revision."""
+        """The id for a rollout or a node upgrade that begins with the next revision."""
         return f"{self.epoch}.{self.revision + 1}"
 
     @property
     def acting_order(self) -> tuple[int, str]:
-        """Sort key of the acting version: it grows with each raise and each downgrade."""
+        """A key that grows with every change of the acting version, even with a downgrade."""
         return (self.downgrades, self.acting.key if self.acting is not None else "")
 
     @property
     def formats_allowed(self) -> tuple[str, ...] | None:
-        """The formats in which records may be written during a downgrade; None: any format."""
+        """The only formats in which documents may be written during a downgrade; None if any."""
         if self.downgrade is None or not self.downgrade.formats_enforced:
             return None
         return self.downgrade.formats
 
     def refuses_format(self, format_: str) -> bool:
-        """True if no record may be written in this format during a downgrade or a probation."""
+        """True if a downgrade or a probation forbids writing documents in this format."""
         allowed = self.formats_allowed
         barred = self.probation.formats if self.probation is not None else ()
+        # The older release may return, and could not read such a document (R37).
         # mutant: R37 formats
         return format_ in barred or (allowed is not None and format_ not in allowed)
 
     def freeze_at(self, now_ms: int) -> Freeze | None:
-        """Return the freeze that is in force, by the store's clock; the one that ends last."""
-        found = (one for one in self.freezes if one.begins_at_ms <= now_ms < one.ends_at_ms)
-        return max(found, key=lambda freeze: freeze.ends_at_ms, default=None)
+        """Return the freeze in force at a time of the store's clock, if there is one.
+
+        If several overlap, it is the one that ends last.
+        """
+        in_force = (
+            freeze for freeze in self.freezes if freeze.begins_at_ms <= now_ms < freeze.ends_at_ms
+        )
+        return max(in_force, key=lambda freeze: freeze.ends_at_ms, default=None)
 
     @property
     def is_raising(self) -> bool:
-        """True while the admission floor is above the acting version."""
+        """True between the start of a raise and the moment that the acting version rises.
+
+        In that time the admission floor, the oldest release that may join, is above the acting
+        version.
+        """
         floor, acting = self.floor, self.acting
         return acting is not None and floor is not None and floor.key > acting.key
 
     @property
     def rollout_holds_raise(self) -> bool:
-        """True while a rollout holds the acting version, and the admission floor below it."""
+        """True while a rollout keeps the acting version from rising.
+
+        The admission floor, the oldest release that may join, then stays where it is, too.
+        """
         return self.rollout is not None and self.rollout.holds_raise
 
     @property
     def awaits_probation(self) -> bool:
-        """True if a raise must not continue before the probation of the rollout is over."""
+        """True while the raise must wait for the trial period that the rollout has asked for."""
         if self.rollout is None or not self.rollout.strategy.probation_ms:
             return False
         return self.probation is None or not self.probation.is_over
@@ -231,26 +255,30 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def is_converting(self) -> bool:
-        """True while shared data may be converted: all members have settled, and it is not moved.
+        """True while nodes should convert shared data to the formats of the acting version.
 
-        An operator can pause the conversion.
+        That begins when all members have confirmed the version. It stops while an operator has
+        paused it, or while documents are moved to other partitions.
         """
         is_due = self.is_settled and self.data != self.acting
         return is_due and self.pause is None and self.repartition is None  # mutant: R39 converting
 
     @property
     def is_closed(self) -> bool:
-        """True while nobody may write shared data, because its layout changes."""
+        """True while nobody may write shared data, because its partitions are about to change."""
         return self.layout % 2 == 1
 
     @property
     def is_moving(self) -> bool:
-        """True while records are moved to the partitions of a new layout."""
+        """True while documents are being moved to a new set of partitions."""
         return self.repartition is not None and self.partitions == self.repartition.to
 
     @property
     def layouts(self) -> tuple[Layout, ...]:
-        """The layouts in which a record can be, the newest first."""
+        """The layouts of partitions in which a document can be, the newest first.
+
+        There are two while the number of partitions changes, and otherwise one.
+        """
         change, now = self.repartition, self.data_layout
         if change is None:
             return (now,)
@@ -260,18 +288,19 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def data_layout(self) -> Layout:
-        """The layout to which records are written, or were until now."""
+        """The layout of partitions that gets writes; while writes are closed, the last such."""
         return self.layout_of(self.layout - self.layout % 2, self.partitions)
 
     def layout_of(self, number: int, partitions: int) -> Layout:
-        """Return a layout of this cluster."""
+        """Return the layout of this cluster's shared data that has this number and size."""
         return Layout(number, partitions, self.generation if number else "")
 
     @property
     def job(self) -> Job | None:
-        """The hooks that are due now, if there are any; see `is_job_paused`."""
+        """The hooks or migrations that are due now, even if paused; None if no phase is due."""
         if not has_formed(self):
             return None
+        # Hooks cannot be undone, so they wait until a probation has passed (R37).
         # mutant: R37 steps
         if self.is_raising and self.prepared != self.floor and not self.awaits_probation:
             return Job(HookPhase.BEFORE, self.acting, self.floor)
@@ -281,7 +310,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def is_job_paused(self) -> bool:
-        """True while migrations are paused, together with the conversion."""
+        """True while migrations are due, but an operator has paused the conversion of data."""
         job = self.job
         return job is not None and job.phase is HookPhase.MIGRATION and self.pause is not None
 
@@ -289,7 +318,9 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 if TYPE_CHECKING:
 
     class FormedRecord(ClusterRecord, frozen=True, kw_only=True):
-        """The record of a cluster that has formed, and so has all four versions.
+        """The record of a cluster that has chosen its first acting version.
+
+        All four versions are set in it: `acting`, `floor`, `prepared` and `data`.
 
         The master sets them in one commit, and they never become None again. Only the type checker
         tells this class from `ClusterRecord`, so `has_formed` narrows a record without copying it.
@@ -315,19 +346,20 @@ def has_formed(record: ClusterRecord | None) -> TypeGuard[FormedRecord]:
 
 
 def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:
-    """True if `record` is later than `than`; both are of one generation.
+    """True if `record` is later than another record of the same cluster, or that is None.
 
-    A newer revision of an older mastership does not count: the store has lost that write (R24).
+    A higher revision from an earlier master does not count, because the store has lost that write
+    (R24).
     """
     # mutant: R10, R24b
     return than is None or (record.order > than.order and record.epoch >= than.epoch)
 
 
 def is_same_and_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:
-    """True if `record` is later than `than`, and of the same generation."""
+    """True if both records belong to the same cluster, and `record` is the later one."""
     return than is not None and record.generation == than.generation and is_newer(record, than)
 
 
 def is_ahead(persisted: ClusterRecord, store: ClusterRecord) -> bool:
-    """True if a node has persisted more than the store knows, so the store has lost writes."""
+    """True if the record on a node's disk is newer than the store's, which has lost writes."""
     return persisted.revision > store.revision or persisted.acting_order > store.acting_order

@@ -46,23 +46,24 @@ class TurnState(StrEnum):
 
 
 class TurnProgress(Struct, frozen=True):
-    """Progress of a node upgrade. A node saves it to disk before it acts on it.
+    """The progress of a node's upgrade, which the node saves to disk before it acts on it.
 
     Attributes:
-        turn: id of the `Turn`.
-        version: to install.
-        before: the version installed before.
-        step, state: current step.
-        attempt: 1, and one more for each retry of a failed step, and when it begins to restore.
-        note: output of the step, or why it failed.
-        restores: whether `version` is what the node had before its upgrade in this rollout.
-        partly_installed: whether an installation has begun and was not completed. Any version may
+        turn: The id of the `Turn`, the master's order for this upgrade.
+        version: The version to install.
+        before: The version that was installed before.
+        step, state: The current step and its state.
+        attempt: Begins at 1. It grows with each retry of a failed step, and when the node begins to
+            restore its previous version.
+        note: The output of the step, or why it failed.
+        restores: Whether `version` is what the node had before its upgrade in this rollout.
+        partly_installed: Whether an installation has begun and was not completed. Any version may
             be on the disk then, or none, whatever the node reports.
-        task: as in `Rollout`. The node then keeps `version`, and `before` is still what its last
-            upgrade has replaced.
-        undo_began: set once the node undoes an abandoned installation whose release has never
-            served (R43). It is the number of `Turn.interrupts` at that moment, because only a
-            further one gives up the undo as well.
+        task: The task, such as `restart`, that runs instead of an installation. The node then keeps
+            `version`, and `before` is still what its last upgrade has replaced.
+        undo_began: Set once the node undoes an abandoned installation whose release has never
+            served (R43). It is the value of `Turn.interrupts` at that moment, because only a
+            further interrupt gives up the undo as well.
     """
 
     turn: str
@@ -79,51 +80,67 @@ class TurnProgress(Struct, frozen=True):
 
     @property
     def is_out_of_service(self) -> bool:
-        """True during the steps in which the member must not serve (R26)."""
+        """True during the steps of a node upgrade in which the member must not serve (R26)."""
         between = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)
         return self.state is not TurnState.ENDED and self.step in between
 
     @property
     def is_over(self) -> bool:
-        """True once the rollout no longer waits for the member."""
+        """True once this node upgrade has ended, even if the node is still drained."""
         return self.state in (TurnState.ENDED, TurnState.DRAINED)
 
     @property
     def is_restoring(self) -> bool:
-        """True if an earlier version is brought back; release 0.1 shows that only by the order."""
+        """True if the node is being returned to an earlier version instead of upgraded.
+
+        Release 0.1 did not store `restores`, so the order of the versions is checked, too.
+        """
         return self.restores or (not self.task and self.version < self.before)
 
     @property
     def is_undoing(self) -> bool:
-        """True until the release that has served all the time is installed again (R43)."""
+        """True while the node removes a new release that never took over from the old one.
+
+        That lasts until the release that has kept serving is installed again (R43).
+        """
         return self.undo_began is not None and self.partly_installed
 
     def is_abandoned(self, turn: Turn | None) -> bool:
-        """True if the node is to return without this version; `turn`: its turn now, if any."""
-        if turn is None or turn.id != self.turn:  # nobody could retry a step that fails
+        """True if this upgrade was given up, so the node should return without its version.
+
+        `turn` is the master's current order for this node, if there is one.
+        """
+        # Without an order, nobody could retry a step that fails.
+        if turn is None or turn.id != self.turn:
             return not (self.is_undoing and self.state is TurnState.RUNNING)
         if self.is_undoing and turn.interrupts == self.undo_began:
             return False
         return turn.abandoned and not (turn.restores and self.is_restoring)
 
     def is_installed(self, installed: Version) -> bool:
-        """True if the installed version is the wanted one; restoring needs exactly that build."""
+        """True if `installed` is the version that this node upgrade is to reach.
+
+        A newer version will do for an upgrade, but a rollback needs exactly the earlier build.
+        """
         if self.is_restoring:
             return installed.is_same_build(self.version)
         return installed.satisfies(self.version)
 
 
 class Turn(Struct, frozen=True):
-    """The upgrade of one member in a rollout, for which it holds a slot; or its preparation.
+    """The master's order that one member of a rollout upgrades now, or prepares to.
+
+    For an upgrade, the rollout holds a slot: the permission to take that member down.
 
     Attributes:
-        id: unique; the epoch and revision in which the turn was given, and its number there.
-        attempt: a failed step of an earlier attempt runs again.
-        abandoned: whether the member returns without the upgrade.
-        restores: whether the member gets back what it had before its upgrade in this rollout. If
+        id: The epoch and revision in which the turn was given, and its number in that commit.
+        attempt: Grows when an operator retries. A step that failed in an earlier attempt then runs
+            again.
+        abandoned: Whether the member returns to service without the upgrade.
+        restores: Whether the member gets back what it had before its upgrade in this rollout. If
             the turn is abandoned, too, it restores only what it has changed itself.
-        interrupts: how often an operator has asked to end the running step.
-        task: as in `Rollout`.
+        interrupts: How often an operator has asked to end the running step.
+        task: The task, such as `restart`, that runs instead of an installation; otherwise "".
     """
 
     id: str
@@ -138,34 +155,34 @@ class Turn(Struct, frozen=True):
 
 
 class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properties
-    """An upgrade of all members that the master drives.
+    """An upgrade of all members, node by node, which the master drives.
 
     Rules ask for `kind` and `phase`, never for the flags that these are derived from.
 
     Attributes:
-        id: unique.
-        version: to install on every member.
-        turns: node upgrades under way.
-        preparing: members that prepare the version now, or have failed to. They need no slot.
-        prepare_only: whether the rollout ends once every member has prepared.
-        stages_done: how many stages of the strategy are over.
-        on_probation: whether all members have the version, and only the probation is left.
-        skipped: members that keep their version.
-        failed: members that the rollout itself has skipped since it was last resumed.
-        rolling_back: members that return to their previous version because they became unhealthy.
-            The acting version is held until the rollout ends.
-        pause: no turn begins while it is set; running ones continue.
-        aborted: whether the rollout ends with the running turns.
-        rollback: whether all upgraded members return to their previous version. The acting version
+        version: The version to install on every member.
+        turns: The node upgrades that are in progress.
+        preparing: The orders for members that prepare the version now, or have failed to. They need
+            no slot, because they keep serving.
+        prepare_only: Whether the rollout ends once every member has prepared.
+        stages_done: How many stages of the strategy are over.
+        on_probation: Whether all members have the version, and only its trial period is left.
+        skipped: The members that keep their version.
+        failed: The members that the rollout itself has skipped since it was last resumed.
+        rolling_back: The members that return to their previous version because they became
+            unhealthy. The acting version is held until the rollout ends.
+        pause: While it is set, no node upgrade begins. Running ones continue.
+        aborted: Whether the rollout ends as soon as the running node upgrades have ended.
+        rollback: Whether all upgraded members return to their previous version. The acting version
             is held until the rollout ends.
-        cause: why it is rolled back, if the rollout itself decided that.
-        turns_done, turns_duration_ms: number and total duration of turns that were completed
-            without a retry.
-        task: what every member runs instead of an installation, such as `restart`; "" if `version`
-            is installed. Members keep their versions, so it holds no raise.
-        downgrade: whether the members get an older version than they have. The acting version is
+        cause: Why the rollout is rolled back, if it has decided that itself.
+        turns_done, turns_duration_ms: The number and total duration of the node upgrades that were
+            completed without a retry.
+        task: What every member runs instead of an installation, such as `restart`; "" if `version`
+            is installed. Members keep their versions, so a task never delays a raise.
+        downgrade: Whether the members get an older version than they have. The acting version is
             held until the rollout ends.
-        lowers_later: whether a downgrade waits for the members to prepare before it lowers the
+        lowers_later: Whether a downgrade waits for the members to prepare before it lowers the
             acting version (R45). It needs protocol level 4.
     """
 
@@ -201,7 +218,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @cached_property
     def phase(self) -> RolloutPhase:
-        """Where the rollout is heading."""
+        """Whether the rollout is preparing, running, on probation, rolling back or aborted."""
         return derive_phase(
             aborted=self.aborted,
             rollback=self.rollback,
@@ -211,14 +228,18 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @property
     def holds_raise(self) -> bool:
-        """True while it holds the acting version, and the admission floor below it.
+        """True while this rollout keeps the acting version from rising.
 
-        `commit.lua` has the same rule. A probation does not hold the floor, but needs it.
+        The admission floor, the oldest release that may join, then stays where it is, too. A
+        probation does not count, because it needs the floor to rise. `commit.lua` has the same
+        rule.
         """
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
                 return False
             case RolloutKind.DOWNGRADE:
+                # Members still have the newer release, so the version would rise again at once
+                # (R41).
                 return True  # mutant: R41 held
             case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
                 return self._upgrade_holds_raise
@@ -238,7 +259,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @property
     def title(self) -> str:
-        """What operators call it."""
+        """The name of the rollout in messages, such as "the rollout to 2.0"."""
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
                 return f"the task {self.task!r}"
@@ -249,13 +270,13 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @property
     def mark(self) -> str:
-        """What is true of the members that it is done with."""
+        """The words that describe finished members in a message, such as "have 2.0"."""
         if self.kind.keeps_versions:
             return f"are done with {self.task!r}"
         return f"have {self.version}"
 
     def count_text(self, number: int, noun: str) -> str:
-        """Say how many nodes or members it is done with, as in "1 node has 2.0"."""
+        """Say how many nodes or members the rollout has finished, as in "1 node has 2.0"."""
         if number != 1:
             return f"{number} {noun}s {self.mark}"
         if self.kind.keeps_versions:
@@ -263,7 +284,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         return f"1 {noun} has {self.version}"
 
     def result_text(self, installed: Version) -> str:
-        """Say what it has done on a node that has `installed` now."""
+        """Say what the rollout has done to a node, as in "was upgraded to 2.0"."""
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
                 return f"has run {self.task!r}"
@@ -273,21 +294,21 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
                 return f"was upgraded to {installed}"
 
     def turn_of(self, node_id: str) -> Turn | None:
-        """Return the member's turn, if it has one."""
+        """Return the master's order to upgrade this member, if that upgrade is in progress."""
         return self._turns.get(node_id)
 
     def preparation_of(self, node_id: str) -> Turn | None:
-        """Return the member's preparation, if it is under way or has failed."""
+        """Return the order that this member prepares the release, if it is running or failed."""
         return self._preparations.get(node_id)
 
     @cached_property
     def skipped_set(self) -> frozenset[str]:
-        """`skipped` as a set: it may name thousands, and each member is looked up."""
+        """The skipped members as a set, because there may be thousands to look up."""
         return frozenset(self.skipped)
 
     @cached_property
     def rolling_back_set(self) -> frozenset[str]:
-        """`rolling_back` as a set."""
+        """The members that are rolled back individually, as a set for fast lookups."""
         return frozenset(self.rolling_back)
 
     @cached_property
@@ -300,10 +321,10 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
 
 class EndedRollout(Struct, frozen=True):
-    """The last rollout that ended; fields as in `Rollout`, at its end.
+    """The summary of a rollout that has ended. Its fields are those of `Rollout` at the end.
 
     Attributes:
-        all_left_out: whether every member that it was to change was skipped, or has failed.
+        all_left_out: Whether every member that it was to change was skipped, or has failed.
     """
 
     id: str
@@ -328,12 +349,12 @@ class EndedRollout(Struct, frozen=True):
 
     @property
     def phase(self) -> RolloutPhase:
-        """Where the rollout was heading at its end."""
+        """The phase in which the rollout ended: running, rolling back or aborted."""
         return derive_phase(aborted=self.aborted, rollback=self.rollback)
 
     @classmethod
     def of(cls, rollout: Rollout, now_ms: int, *, all_left_out: bool) -> EndedRollout:
-        """Return what is kept of a rollout that ends now."""
+        """Summarize a rollout that ends now, for the cluster record."""
         shared = set(cls.__struct_fields__) & set(Rollout.__struct_fields__)
         kept = {name: getattr(rollout, name) for name in shared}
         return cls(**kept, ended_at_ms=now_ms, all_left_out=all_left_out)

@@ -24,7 +24,7 @@ class RolloutKind(StrEnum):
 
     @property
     def keeps_versions(self) -> bool:
-        """True if the nodes run a task, and each keeps the release that it has."""
+        """True for rollouts that only run a task or a restart, and install no other release."""
         match self:
             case RolloutKind.RESTART | RolloutKind.TASK:
                 return True
@@ -33,7 +33,10 @@ class RolloutKind(StrEnum):
 
     @property
     def can_be_rolled_back(self) -> bool:
-        """True if it brings a newer release, which can be taken back until that is in use."""
+        """True if this kind of rollout brings a newer release, which a rollback could remove.
+
+        That is possible only until the acting version has risen.
+        """
         match self:
             case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
                 return True
@@ -42,7 +45,10 @@ class RolloutKind(StrEnum):
 
     @property
     def obeys_freezes(self) -> bool:
-        """True if a freeze stops it. The way back from a bad release must always be open."""
+        """True if this kind of rollout waits during a freeze.
+
+        A downgrade does not, because the way back from a bad release must always be open.
+        """
         match self:
             case RolloutKind.DOWNGRADE:
                 return False  # mutant: way back frozen
@@ -56,7 +62,7 @@ class RolloutKind(StrEnum):
 
 
 class RolloutPhase(StrEnum):
-    """Where a rollout is heading. A pause does not change that."""
+    """The phase of a rollout, such as running or rolling back. A pause does not change it."""
 
     PREPARING = "preparing"  # a downgrade that has not lowered the acting version yet
     RUNNING = "running"
@@ -66,7 +72,7 @@ class RolloutPhase(StrEnum):
 
     @property
     def goes_forward(self) -> bool:
-        """True unless the rollout was given up."""
+        """True unless the rollout was aborted or is being rolled back."""
         match self:
             case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
                 return True
@@ -75,7 +81,10 @@ class RolloutPhase(StrEnum):
 
     @property
     def is_careful(self) -> bool:
-        """True if the strategy's waits and checks apply. A rollback ends an incident at once."""
+        """True if the waiting times and checks of the rollout's strategy apply in this phase.
+
+        A rollback ignores them, because it should end an incident as fast as possible.
+        """
         match self:
             case RolloutPhase.ROLLING_BACK:
                 return False
@@ -89,7 +98,7 @@ class RolloutPhase(StrEnum):
 
 
 def derive_kind(task: str, *, downgrade: bool, prepare_only: bool) -> RolloutKind:
-    """Return the kind that the stored fields describe."""
+    """Return the kind of a rollout, such as upgrade or restart, from its stored flags."""
     if task:
         return RolloutKind.RESTART if task == RESTART else RolloutKind.TASK
     if downgrade:
@@ -100,7 +109,7 @@ def derive_kind(task: str, *, downgrade: bool, prepare_only: bool) -> RolloutKin
 def derive_phase(
     *, aborted: bool, rollback: bool, on_probation: bool = False, lowers_later: bool = False
 ) -> RolloutPhase:
-    """Return the phase that the stored fields describe."""
+    """Return the phase of a rollout, such as running or aborted, from its stored flags."""
     if aborted:
         return RolloutPhase.ABORTED
     if rollback:

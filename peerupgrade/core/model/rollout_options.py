@@ -44,7 +44,7 @@ class OnUnhealthy(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Strategy:
-    """Part of the rollout in the cluster record."""
+    """The options of a rollout, as they are stored in the cluster record."""
 
     budget: Annotated[
         int,
@@ -149,10 +149,10 @@ class Strategy:
     ] = ""
 
     def needs_level(self) -> tuple[int, str]:
-        """Return the protocol level from which masters respect all options that are set.
+        """Return the protocol level that masters need to respect the options of this strategy.
 
         Returns:
-            The level, and the options that need it.
+            The level, and the names of the options that need it, joined with commas.
         """
         needed = {
             name: declared.level
@@ -164,7 +164,7 @@ class Strategy:
 
     @property
     def delays_raise(self) -> bool:
-        """True if the acting version must not rise as soon as all members have the version."""
+        """True if the strategy has a bake time or a trial period before the version rises."""
         return self.bake_ms > 0 or self.probation_ms > 0
 
     def budget_for(self, members: int) -> int:
@@ -177,36 +177,35 @@ class Strategy:
 ONE_BY_ONE = Strategy()  # pauses at the first failure
 # For rollouts of operators. The soak time stops a release that crashes soon after its start.
 DEFAULT_STRATEGY = Strategy(soak_ms=10_000)
-Changes: TypeAlias = Mapping[str, Any]  # field of `Strategy` -> value
+Changes: TypeAlias = Mapping[str, Any]  # new values by the name of their field in `Strategy`
 
 
 # --- the strategy as operators write it -----------------------------------------------------------
 
 
 def _options() -> Mapping[str, Declaration]:
-    found = {}
+    options = {}
     for name, declared in declarations(Strategy).items():
         if name.endswith("_ms"):
             in_seconds = f"{name.removesuffix('_ms')}_s"
-            found[in_seconds] = replace(declared, name=in_seconds, kind=_Seconds, plain=float)
+            options[in_seconds] = replace(declared, name=in_seconds, kind=_Seconds, plain=float)
         elif name == "budget":
-            found[name] = replace(declared, kind=str, plain=str)
+            options[name] = replace(declared, kind=str, plain=str)
         elif name != "budget_percent":
-            found[name] = declared
-    return found
+            options[name] = declared
+    return options
 
 
 OPTIONS = _options()  # durations in seconds, the budget as text
 
 
 def parse_options(given: Mapping[str, Any]) -> Changes:
-    """Convert options to fields of a strategy.
+    """Convert rollout options, as operators write them, to values for fields of `Strategy`.
 
-    Args:
-        given: names of `OPTIONS` with values as in JSON or TOML.
+    `given` has the names in `OPTIONS`, with values as they come from JSON or TOML.
 
     Raises:
-        ConfigError: a name is unknown, or a value is invalid.
+        ConfigError: A name is unknown, or a value is invalid.
     """
     changes: dict[str, Any] = {}
     for name, value in given.items():
@@ -215,39 +214,42 @@ def parse_options(given: Mapping[str, Any]) -> Changes:
         if name == "budget":
             changes |= _budget(str(value))
             continue
-        found = check(name, from_toml(value), OPTIONS[name].kind)
+        checked = check(name, from_toml(value), OPTIONS[name].kind)
         if name.endswith("_s"):
-            changes[f"{name.removesuffix('_s')}_ms"] = round(found * 1000)
+            changes[f"{name.removesuffix('_s')}_ms"] = round(checked * 1000)
         elif name == "stages":
-            changes[name] = check_stages(found)
+            changes[name] = check_stages(checked)
         elif name == "not_before":
-            changes[name] = check_moment(found)
+            changes[name] = check_moment(checked)
         elif name == "windows":
-            changes[name] = tuple(map(check_window, found))
+            changes[name] = tuple(map(check_window, checked))
         else:
-            changes[name] = found
+            changes[name] = checked
     return changes
 
 
 def portable_options(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Check options, and return them in a form that nodes of every release read.
+    """Validate rollout options, and return them in a form that every release can read.
 
     Raises:
-        ConfigError: as for `parse_options`.
+        ConfigError: A name is unknown, or a value is invalid.
     """
     changes = parse_options(given)
-    return {name: changes[name] if name == "not_before" else one for name, one in given.items()}
+    return {name: changes[name] if name == "not_before" else value for name, value in given.items()}
 
 
 def to_options(strategy: Strategy) -> dict[str, Any]:
-    """Convert a strategy to options, with `budget_percent` as an option of its own."""
-    found = {}
+    """Convert a strategy to the options that operators see, with durations in seconds.
+
+    Unlike in their input, `budget_percent` is an option of its own.
+    """
+    options = {}
     for name, value in asdict(strategy).items():
         if name.endswith("_ms"):
-            found[name.removesuffix("_ms") + "_s"] = value / 1000
+            options[name.removesuffix("_ms") + "_s"] = value / 1000
         else:
-            found[name] = value
-    return found
+            options[name] = value
+    return options
 
 
 def _budget(text: str) -> Changes:

@@ -125,7 +125,10 @@ class Rule(Described):
 
 
 def rule_text(rule: str) -> str:
-    """Return the meaning of a rule as a clause; a newer store may name an unknown one."""
+    """Explain a rule of refusal in a clause for a message.
+
+    A rule that only a newer release knows is named instead.
+    """
     for known in Rule:
         if known == rule:
             meaning = known.meaning.removesuffix(".")

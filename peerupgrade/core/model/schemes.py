@@ -35,12 +35,12 @@ _LISTABLE = re.compile(rf"[0-9A-Za-z](?:{VERSION_CHARACTERS})?")
 
 @dataclass(frozen=True)
 class Scheme:
-    """A version scheme.
+    """A version scheme: the rule by which versions are parsed and ordered.
 
     Attributes:
         name: `pep440`, `semver`, `calver`, `debian` or `list`.
-        releases: for `list`, all versions, oldest first.
-        are_changes: whether they are the setting `changes`, which may be empty.
+        releases: For `list`, all versions, oldest first.
+        are_changes: Whether the list comes from the setting `changes`, which may be empty.
     """
 
     name: str = "pep440"
@@ -51,7 +51,7 @@ class Scheme:
         """Validate the scheme.
 
         Raises:
-            ConfigError: the name is unknown, or the list is invalid.
+            ConfigError: The name is unknown, or the list is invalid.
         """
         if self.name not in SCHEMES:
             raise ConfigError(
@@ -62,7 +62,7 @@ class Scheme:
 
     @cached_property
     def text(self) -> str:
-        """The form in the cluster record: one line for the name and one for each listed version."""
+        """The scheme as the cluster record stores it: its name, then one version per line."""
         return "".join(f"{line}\n" for line in (self.name, *self.releases))
 
     @cached_property
@@ -75,16 +75,17 @@ class Scheme:
 
     @property
     def ends(self) -> tuple[str, str]:
-        """The oldest version that a program with this list supports, and the newest one.
+        """The oldest and the newest version that a program with this version list supports.
 
-        After dropped entries, the first remaining one must be active: their gates are gone.
+        If old entries were dropped from the list, the first remaining version must be active,
+        because the program no longer has gates for the dropped ones.
         """
         dropped, releases = _places(self.releases)
         return (releases[0] if dropped else "0"), (releases[-1] if releases else "0")
 
     @property
     def warning(self) -> str:
-        """What to do about a list that will be full one day; "" while there is much room."""
+        """Advice on shortening the version list once it is half full; otherwise ""."""
         chars = sum(len(text) + 1 for text in self.releases)
         if chars <= _LIST_CHARS_MAX // 2:
             return ""
@@ -97,13 +98,10 @@ class Scheme:
         )
 
     def parse(self, text: str) -> Version:
-        """Parse a version.
-
-        Args:
-            text: at most 128 characters; surrounding blanks are ignored.
+        """Parse a version of at most 128 characters, ignoring surrounding blanks.
 
         Raises:
-            VersionError: the text is invalid. The hint names the schemes that would accept it.
+            VersionError: The text is invalid. The hint names the schemes that would accept it.
         """
         if not isinstance(text, str):
             raise VersionError(f"version {text!r:.100} is not text", hint='write it as "2.0"')
@@ -119,7 +117,7 @@ class Scheme:
         """Parse the installed and the lowest supported version of a node.
 
         Raises:
-            VersionError: one of them is invalid, or the lowest is above the installed one.
+            VersionError: One of them is invalid, or the lowest is above the installed one.
         """
         versions = self.parse(installed), self.parse(lowest)
         if versions[1] > versions[0]:
@@ -155,43 +153,52 @@ def parse_version(text: str) -> Version:
     """Parse a version by the default scheme, PEP 440.
 
     Raises:
-        VersionError: the text is invalid.
+        VersionError: The text is invalid.
     """
     return PEP440.parse(text)
 
 
 @lru_cache(maxsize=16)
 def parse_scheme(text: str) -> Scheme:
-    """Return the scheme that a cluster record names; see `Scheme.text`.
+    """Decode the version scheme from the text that the cluster record stores.
 
     Raises:
-        ConfigError: this release does not know the scheme.
+        ConfigError: This release does not know the scheme.
     """
     name, *releases = text.splitlines() or [""]
     return Scheme(name, tuple(releases), are_changes=name == LIST and not releases)
 
 
 def are_compatible(scheme: str, other: str) -> bool:
-    """True if two scheme texts order all versions alike: one of them continues the other."""
+    """True if two stored version schemes order all versions alike.
+
+    They must have the same name, and one version list must continue the other.
+    """
     if scheme.startswith(other) or other.startswith(scheme):
         return True
     (name, *listed), (other_name, *others_listed) = scheme.splitlines(), other.splitlines()
     (dropped, releases), (others_dropped, others) = _places(listed), _places(others_listed)
     first = max(dropped, others_dropped)
     pairs = list(zip(releases[first - dropped :], others[first - others_dropped :], strict=False))
-    return name == other_name and bool(pairs) and all(one == same for one, same in pairs)
+    return name == other_name and bool(pairs) and all(ours == theirs for ours, theirs in pairs)
 
 
 def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
-    """Return the first position at which two lists differ, and the entry of each there."""
+    """Find the first position at which the version lists of two stored schemes differ.
+
+    Returns:
+        The position and the entry of each list there; None if they agree wherever both have one.
+    """
     lists = (_places(text.splitlines()[1:]) for text in (scheme, other))
     ours, theirs = (dict(enumerate(releases, dropped + 1)) for dropped, releases in lists)
-    found = ((at, one, theirs[at]) for at, one in ours.items() if theirs.get(at, one) != one)
-    return next(found, None)
+    differences = (
+        (at, entry, theirs[at]) for at, entry in ours.items() if theirs.get(at, entry) != entry
+    )
+    return next(differences, None)
 
 
 def latest_scheme(scheme: str, other: str) -> str:
-    """Return the scheme text with the newest version; the shorter one if both have it."""
+    """Return the stored scheme whose version list reaches further; if equal, the shorter."""
 
     def order(text: str) -> tuple[int, int]:
         dropped, releases = _places(text.splitlines()[1:])
@@ -201,9 +208,9 @@ def latest_scheme(scheme: str, other: str) -> str:
 
 
 def _places(listed: Sequence[str]) -> tuple[int, Sequence[str]]:
-    """Return how many versions were dropped from a list, and the others."""
-    found = _DROPPED.fullmatch(listed[0]) if listed else None
-    return (int(found[1]), listed[1:]) if found else (0, listed)
+    """Return how many versions were dropped from a version list, and the remaining ones."""
+    marker = _DROPPED.fullmatch(listed[0]) if listed else None
+    return (int(marker[1]), listed[1:]) if marker else (0, listed)
 
 
 def _check_list(releases: tuple[str, ...], setting: str) -> None:
@@ -241,12 +248,12 @@ def _number(value: int | str) -> str:
 
 
 def _numbers(values: Iterable[int | str]) -> str:
-    """Encode numbers; trailing zeros are dropped, so that 1.0 equals 1."""
-    parts = [int(value) for value in values]
-    while len(parts) > 1 and parts[-1] == 0:
-        parts.pop()
+    """Encode numbers as a part of a sort key, without trailing zeros, so that 1.0 equals 1."""
+    numbers = [int(value) for value in values]
+    while len(numbers) > 1 and numbers[-1] == 0:
+        numbers.pop()
     # "000" sorts below the length of any number, so 1 < 1.0.1.
-    return "".join(_number(part) for part in parts) + "000"
+    return "".join(_number(number) for number in numbers) + "000"
 
 
 def _word(text: str) -> str:
@@ -259,7 +266,10 @@ _PRE_RANK = {"a": "1", "b": "2", "rc": "3"}
 
 
 def _pep440(text: str) -> str | None:
-    """Ignore the local part, which names a build: `2.0+g1a2b` is a build of 2.0."""
+    """Return the sort key of a PEP 440 version; None if it is invalid.
+
+    The local part is ignored, because it names a build: `2.0+g1a2b` is a build of 2.0.
+    """
     try:
         version = Pep440(text)
     except InvalidVersion:
@@ -283,15 +293,17 @@ _DESCRIBED = re.compile(r"(?P<tag>.+?)(?:-(?P<commits>[0-9]+)-g[0-9a-f]{4,64})?(
 
 
 def _semver(text: str) -> str | None:
-    """Follow semver.org; the commits that `git describe` adds sort after their tag.
+    """Return the sort key of a version as semver.org defines it; None if it is invalid.
+
+    The commits that `git describe` adds sort after their tag.
 
     Any other word after a hyphen is a pre-release, including ``-SNAPSHOT`` and ``-alpine``.
     """
     described = _DESCRIBED.fullmatch(text)
-    found = _SEMVER.fullmatch(described["tag"]) if described else None
-    if described is None or found is None:
+    matched = _SEMVER.fullmatch(described["tag"]) if described else None
+    if described is None or matched is None:
         return None
-    release, pre = found["release"].split("."), found["pre"]
+    release, pre = matched["release"].split("."), matched["pre"]
     if pre is not None and len(release) == 1:
         return None  # a date or similar
     return _numbers(release) + _semver_pre(pre) + _number(described["commits"] or 0)
@@ -300,10 +312,10 @@ def _semver(text: str) -> str | None:
 def _semver_pre(pre: str | None) -> str:
     if pre is None:
         return "9"
-    parts = (
-        f"1{_number(part)}" if part.isdigit() else f"2{_word(part)}" for part in pre.split(".")
+    identifiers = (
+        f"1{_number(word)}" if word.isdigit() else f"2{_word(word)}" for word in pre.split(".")
     )
-    return f"1{''.join(parts)}0"
+    return f"1{''.join(identifiers)}0"
 
 
 _CALVER = re.compile(
@@ -316,33 +328,43 @@ _CALVER_RANK = {"d": "0", "a": "1", "b": "2", "r": "3"}
 
 
 def _calver(text: str) -> str | None:
-    """Accept numbers separated by dots, hyphens or underscores, then dev, alpha, beta or rc."""
-    found = _CALVER.fullmatch(text)
-    if found is None:
+    """Return the sort key of a calendar version; None if it is invalid.
+
+    It consists of numbers separated by dots, hyphens or underscores, optionally followed by dev,
+    alpha, beta or rc.
+    """
+    matched = _CALVER.fullmatch(text)
+    if matched is None:
         return None
-    word = found["word"]
-    pre = _CALVER_RANK[word[0].lower()] + _number(found["number"] or 0) if word else "9"
-    return _numbers(re.split("[._-]", found["release"])) + pre
+    word = matched["word"]
+    pre = _CALVER_RANK[word[0].lower()] + _number(matched["number"] or 0) if word else "9"
+    return _numbers(re.split("[._-]", matched["release"])) + pre
 
 
 _DEBIAN = re.compile(r"(?:(?P<epoch>[0-9]+):)?(?P<upstream>[0-9][0-9A-Za-z.+~:-]*)")
 
 
 def _debian(text: str) -> str | None:
-    """Order EPOCH:UPSTREAM-REVISION as `dpkg --compare-versions` does. RPM is mostly the same."""
-    found = _DEBIAN.fullmatch(text)
-    if found is None or (found["epoch"] is None and ":" in text):
+    """Return the sort key of a Debian version, EPOCH:UPSTREAM-REVISION; None if it is invalid.
+
+    The order is that of `dpkg --compare-versions`. RPM's is mostly the same.
+    """
+    matched = _DEBIAN.fullmatch(text)
+    if matched is None or (matched["epoch"] is None and ":" in text):
         return None
-    upstream, _, revision = found["upstream"].rpartition("-")
+    upstream, _, revision = matched["upstream"].rpartition("-")
     if not upstream:
         upstream, revision = revision, ""
-    return _number(found["epoch"] or 0) + _debian_part(upstream) + _debian_part(revision)
+    return _number(matched["epoch"] or 0) + _debian_part(upstream) + _debian_part(revision)
 
 
 def _debian_part(text: str) -> str:
-    """Alternate words and numbers; `~` sorts before the end of a word, letters before signs."""
-    parts = re.findall(r"([^0-9]*)([0-9]*)", text)[:-1] or [("", "")]
-    return "".join(f"{_debian_word(word)}{_number(digits or 0)}" for word, digits in parts) + "100"
+    """Return the sort key of the upstream part or the revision of a Debian version.
+
+    Words and numbers alternate. `~` sorts before the end of a word, and letters before signs.
+    """
+    pairs = re.findall(r"([^0-9]*)([0-9]*)", text)[:-1] or [("", "")]
+    return "".join(f"{_debian_word(word)}{_number(digits or 0)}" for word, digits in pairs) + "100"
 
 
 def _debian_word(word: str) -> str:
@@ -365,7 +387,7 @@ _EXAMPLES = {
 SCHEMES = (*_KEYS, LIST)
 
 
-@lru_cache(maxsize=4096)  # every stored record names the version of its format
+@lru_cache(maxsize=4096)  # cached, because every stored document names the version of its format
 def _parse(name: str, text: str) -> Version | None:
     key = _KEYS[name](text)
     return None if key is None else Version(key, text)

@@ -1,8 +1,8 @@
 """Whether a member serves its clients, and if not, why.
 
-Slots, budgets, raises and the headline all ask `service_of`, so they cannot disagree about a
-member. It sees only what the store knows. A node that was killed still looks as it did, so callers
-also count the members that gossip cannot reach.
+The rules for slots, budgets and raises and the headline of the status all ask `service_of`, so they
+cannot disagree about a member. It sees only what the store knows. A node that was killed still
+looks as it did, so callers also count the members that gossip cannot reach.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ from peerupgrade.core.model.rollout import TurnState
 
 
 class Service(Enum):
-    """The first reason why a member cannot be relied on. The value completes "n1 ..."."""
+    """Whether a member serves its clients, or else the first reason why it does not.
+
+    Each value completes a sentence that begins with the member's name.
+    """
 
     AWAY = "is down"
     STANDBY = "is on standby"
@@ -28,7 +31,7 @@ class Service(Enum):
 
     @property
     def is_confirmed(self) -> bool:
-        """True if the node operates at the acting version, whatever its program does."""
+        """True if the node has confirmed the acting version, even if its program is unwell."""
         match self:
             case Service.AWAY | Service.STANDBY | Service.STARTING | Service.SWITCHING:
                 return False
@@ -37,7 +40,10 @@ class Service(Enum):
 
 
 def service_of(record: ClusterRecord, member: Member) -> Service:
-    """Return whether a member serves. Every other answer counts towards the budget."""
+    """Return whether a member serves its clients, or else why it does not.
+
+    With any answer but `SERVING`, it counts towards the number of members that may be down.
+    """
     if member.membership is not MembershipState.SERVING:
         return Service.AWAY if member.membership is MembershipState.AWAY else Service.STANDBY
     if member.operating_revision < record.raised_revision:
@@ -47,7 +53,7 @@ def service_of(record: ClusterRecord, member: Member) -> Service:
 
 
 def program_service(member: Member) -> Service:
-    """Return the part of `service_of` that concerns the program, and not the node beside it."""
+    """Return whether a member's program is healthy and not drained, ignoring its node."""
     match member.health.state if member.health is not None else HealthState.HEALTHY:
         case HealthState.UNHEALTHY:
             return Service.UNHEALTHY
@@ -66,7 +72,7 @@ def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
 
 
 def is_impaired(record: ClusterRecord, member: Member) -> bool:
-    """True if the node operates, but its program cannot be relied on to serve."""
+    """True if the node operates, but its program is drained or not known to be healthy."""
     service = service_of(record, member)
     return service.is_confirmed and service is not Service.SERVING
 
@@ -82,7 +88,10 @@ def may_be_unhealthy(member: Member) -> bool:
 
 
 def holds_acting_version(member: Member) -> bool:
-    """True if the member's program must be healthy for a raise, and is not known to be (R33)."""
+    """True if the member's program keeps the acting version from rising (R33).
+
+    That is so if its health is required for a raise, and it is not known to be healthy.
+    """
     return member.health is not None and member.health.required and may_be_unhealthy(member)
 
 

@@ -1,4 +1,4 @@
-"""The state of the store at one moment, from which decisions are made."""
+"""The snapshot of a cluster's state in the store, and caches that belong to it."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ class RefusedCommit(Struct, frozen=True):
     """The latest decision that the store has refused by one of its rules.
 
     Attributes:
-        revision: of the record that the decision was made from.
-        since_ms, at_ms: the first and the latest refusal at that revision, by the store's clock.
+        revision: The revision of the cluster record that the decision was made from.
+        since_ms, at_ms: The first and the latest refusal at that revision, by the store's clock.
     """
 
     kind: str
@@ -43,59 +43,67 @@ class Snapshot(Struct, frozen=True, dict=True):
     members: Mapping[str, Member]
     members_revision: int
     now_ms: int
-    identity: str  # of the server process that replied
-    quarantine_until_ms: int = 0  # also the id of the quarantine
+    identity: str  # identifies the server process that replied
+    # The end of the time in which members restore a store that may have lost writes. It also serves
+    # as the id of that quarantine.
+    quarantine_until_ms: int = 0
     unverified_since_ms: int = 0
     excluded: Mapping[str, Tombstone] = msgspec.field(default_factory=dict)
     slots: Mapping[str, Slot] = msgspec.field(default_factory=dict)
     collections: Mapping[str, CollectionView] = msgspec.field(default_factory=dict)
     steps: Mapping[str, HookState] = msgspec.field(default_factory=dict)  # by `HookState.key`
-    # Server process of each partition; "" if it could not be read under this record.
+    # The server process of each partition; "" if it could not be read under this record.
     partitions: tuple[str, ...] = ()
-    # While records are moved to a new layout: the parts of collections in the old one, and how many
-    # records each still has. None: nothing is moved, or a partition of the old layout is silent.
+    # While documents are moved to a new layout, this says how many are left in each part of the old
+    # one. It is None if nothing is moved, or if a partition of the old layout does not answer.
     unmoved: Mapping[str, int] | None = None
     refused_commit: RefusedCommit | None = None
 
     @cached_property
     def kept(self) -> dict[object, Any]:
-        """What `groups` keeps for this snapshot and its successors."""
+        """The cache of grouped members, which this snapshot shares with its updated copies."""
         return {}
 
     def updated(self, **changes: Any) -> Self:
-        """Return a successor with other fields."""
+        """Return a copy with some fields changed, which shares the cache of grouped members."""
         successor = replace(self, **changes)
         successor.__dict__["kept"] = self.kept
         return successor
 
     @property
     def verified(self) -> bool:
-        """True if the record was verified on the server process that replied."""
+        """True if the store can be trusted not to have lost writes.
+
+        That is so if the cluster record was last verified on the very server process that replied.
+        """
         return self.record is not None and self.record.identity == self.identity
 
     @property
     def whole_collections(self) -> Mapping[str, CollectionView]:
-        """The collections without their division into partitions."""
+        """The counters of each collection, added up over all partitions."""
         return {name: merged(list(parts.values())) for name, parts in self.parts.items()}
 
     @property
     def parts(self) -> Mapping[str, Mapping[str, CollectionView]]:
-        """The parts of each collection: one in each partition, or only one."""
-        found: dict[str, dict[str, CollectionView]] = {}
+        """The counters of each collection's parts: one part per partition, or a single one."""
+        by_collection: dict[str, dict[str, CollectionView]] = {}
         for name, view in self.collections.items():
-            found.setdefault(split_part_name(name)[0], {})[name] = view
-        return found
+            by_collection.setdefault(split_part_name(name)[0], {})[name] = view
+        return by_collection
 
     @property
     def missing_partitions(self) -> tuple[int, ...]:
-        """Partitions whose shared data is not in `collections`."""
+        """The numbers of the partitions that could not be read for this snapshot."""
         return tuple(number for number, identity in enumerate(self.partitions) if not identity)
 
 
 if TYPE_CHECKING:
 
     class FormedSnapshot(Snapshot, frozen=True):
-        """A snapshot of a cluster that has formed; like `FormedRecord`, it is only a type."""
+        """A snapshot of a cluster that has an acting version.
+
+        It exists only for the type checker.
+        """
 
         record: FormedRecord
 
@@ -123,9 +131,11 @@ def has_rollout(snapshot: Snapshot) -> TypeGuard[RolloutSnapshot]:
 def once_for_each(
     question: Callable[[_Snapshot, *_Details], _Answer],
 ) -> Callable[[_Snapshot, *_Details], _Answer]:
-    """Keep the answer with the snapshot: one decision asks several times, of all members.
+    """Decorate a function of a snapshot, so that its result is cached in that snapshot.
 
-    With further arguments, it keeps the last answer. Callers change neither these nor the answer.
+    One decision often asks the same question about all members several times. If the function has
+    further arguments, only the result for the latest ones is kept. Callers must change neither
+    these arguments nor the result.
     """
     name = question.__qualname__
 
@@ -141,7 +151,7 @@ def once_for_each(
 
 @once_for_each
 def members_by_name(snapshot: Snapshot) -> Sequence[Member]:
-    """List the members in the natural order of their names."""
+    """List all members in the natural order of their names, in which n2 precedes n10."""
     return [snapshot.members[name] for name in sort_naturally(snapshot.members)]
 
 

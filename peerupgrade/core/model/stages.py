@@ -20,12 +20,13 @@ _STAGES_MAX = 20
 
 
 class RolloutStage(NamedTuple):
-    """One stage.
+    """One stage of a rollout: how many members it upgrades, and how long it waits then.
 
     Attributes:
-        size: number of members, or their percentage.
-        is_share: whether `size` is a percentage.
-        wait_ms: how long these members must run; None: until an operator resumes the rollout.
+        size: The number of members, or their percentage.
+        is_share: Whether `size` is a percentage.
+        wait_ms: How long these members must run. With None, the rollout waits until an operator
+            resumes it.
     """
 
     size: int
@@ -33,20 +34,24 @@ class RolloutStage(NamedTuple):
     wait_ms: int | None
 
     def size_for(self, members: int) -> int:
-        """Return how many members of a cluster of this size are upgraded at its end."""
+        """Return how many of so many members have been upgraded when this stage ends."""
         return max(1, members * self.size // 100) if self.is_share else self.size
 
 
 @cache
 def parse_stages(text: str) -> tuple[RolloutStage, ...]:
-    """Return the stages.
+    """Parse the stages of a rollout from text such as `1,10%:1h,50%:30m`.
 
     Raises:
-        ConfigError: they cannot be parsed.
+        ConfigError: The text cannot be parsed.
     """
-    parts = text.split(",") if text else []
-    found = [_STAGE.fullmatch(part) for part in parts]
-    if len(parts) > _STAGES_MAX or None in found or any(_is_above_all(one) for one in found if one):
+    entries = text.split(",") if text else []
+    matches = [_STAGE.fullmatch(entry) for entry in entries]
+    if (
+        len(entries) > _STAGES_MAX
+        or None in matches
+        or any(_is_above_all(stage) for stage in matches if stage)
+    ):
         raise ConfigError(
             f"invalid stages {text[:100]!r}",
             hint="use for example 1,10%:1h,50%:30m: numbers or percentages of nodes, each with the"
@@ -54,12 +59,12 @@ def parse_stages(text: str) -> tuple[RolloutStage, ...]:
         )
     return tuple(
         RolloutStage(
-            int(one["size"]),
-            bool(one["share"]),
-            int(one["wait"]) * _UNITS_MS[one["unit"]] if one["wait"] else None,
+            int(stage["size"]),
+            bool(stage["share"]),
+            int(stage["wait"]) * _UNITS_MS[stage["unit"]] if stage["wait"] else None,
         )
-        for one in found
-        if one
+        for stage in matches
+        if stage
     )
 
 
@@ -68,10 +73,10 @@ def _is_above_all(stage: re.Match[str]) -> bool:
 
 
 def check_stages(text: str) -> str:
-    """Return the stages in their normal form.
+    """Validate the stages of a rollout, and return their text in lower case without blanks.
 
     Raises:
-        ConfigError: they cannot be parsed.
+        ConfigError: The text cannot be parsed.
     """
     plain = "".join(text.split()).lower()
     parse_stages(plain)

@@ -23,7 +23,7 @@ _BUILD = re.compile(r"(?:\+|-g(?=[0-9a-f]{4}))(.*)")  # 2.0+g1a2b, 2.0-4-g1a2b
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Version:
-    """One version; equal to other spellings and other builds of the same version."""
+    """A parsed version, which is equal to other spellings and builds of the same version."""
 
     key: str
     text: str
@@ -52,16 +52,20 @@ class Version:
 
     @property
     def build(self) -> str:
-        """The build that the text names; "" if it names none."""
-        found = _BUILD.search(self.text)
-        return found[1].lower() if found else ""
+        """The name of the build, such as "g1a2b" in 2.0+g1a2b; "" if the version has none."""
+        matched = _BUILD.search(self.text)
+        return matched[1].lower() if matched else ""
 
     def is_same_build(self, other: Version) -> bool:
         """True if both are the same version and the same build."""
         return self.key == other.key and (self.text == other.text or self.build == other.build)
 
     def satisfies(self, wanted: Version) -> bool:
-        """True if a node with this version needs no upgrade: it is newer, or the wanted build."""
+        """True if a node with this version needs no upgrade to reach `wanted`.
+
+        This version must be newer or equal. If it is equal and `wanted` names a build, it must be
+        that build.
+        """
         return self.key > wanted.key or (
             self.key == wanted.key
             and (self.text == wanted.text or wanted.build in ("", self.build))
@@ -69,12 +73,12 @@ class Version:
 
 
 class Behaviour(NamedTuple):
-    """What a node may write and send.
+    """The versions that determine what a node's program may write and send.
 
     Attributes:
-        version: that it operates at.
-        provisional: the next version, during its probation. What leaves nothing behind may follow
-            this one.
+        version: The version that the node operates at.
+        provisional: The next version, during its trial period (probation). Behaviour that stores
+            nothing may already follow it.
     """
 
     version: Version
@@ -82,5 +86,5 @@ class Behaviour(NamedTuple):
 
 
 def same_text(version: Version, other: Version) -> bool:
-    """True if two versions are also spelled alike."""
+    """True if two versions are spelled exactly alike, unlike 1.0 and 1.0.0."""
     return version.text == other.text
