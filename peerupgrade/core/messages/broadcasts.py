@@ -17,7 +17,7 @@ class RecordChanged(Struct, frozen=True):
 
 
 class MemberChanged(Struct, frozen=True):
-    """A member changed, or was removed if `member` is None."""
+    """The broadcast that a member has changed, or was removed if `member` is None."""
 
     id: str
     member: Member | None
@@ -25,25 +25,30 @@ class MemberChanged(Struct, frozen=True):
 
 
 class FloorAcknowledged(Struct, frozen=True):
-    """A member knows the admission floor of a raise. Sent directly to the master."""
+    """A member tells the master directly that it knows of the coming raise.
+
+    The raise began by lifting the admission floor, the oldest release that may join.
+    """
 
     id: str
     incarnation: int
-    epoch: int  # of the record with the floor
+    epoch: int  # the epoch of the record that raised the floor
     floor_revision: int
 
 
 class MasterHeartbeat(Struct, frozen=True):
-    """The master has extended its lease.
+    """The broadcast that the master has extended its lock, with a summary of the store.
+
+    Nodes compare the summary with what they know, and so notice missed broadcasts.
 
     Attributes:
-        epoch: of the mastership.
-        record_epoch: the newest epoch in the store; losing the store's verification increases it,
-            too.
-        revision, members_revision: of the store at that moment.
-        members: number of members at that moment; 0: unknown.
-        identity: of its server process. It can change without breaking any connection, for example
-            when a slot of a Redis Cluster moves. "": unknown.
+        epoch: The number of this mastership.
+        record_epoch: The newest epoch in the store. It also grows when the store becomes
+            unverified.
+        revision, members_revision: The revisions of the cluster record and of the members.
+        members: The number of members; 0 if it is unknown.
+        identity: Identifies the store's server process; "" if it is unknown. It can change without
+            breaking any connection, for example when a slot of a Redis Cluster moves.
     """
 
     epoch: int
@@ -56,7 +61,7 @@ class MasterHeartbeat(Struct, frozen=True):
 
 
 class LockReleased(Struct, frozen=True):
-    """The master has released its lease."""
+    """The master has released its lock, so other nodes may try to become master at once."""
 
 
 class MemberExcluded(Struct, frozen=True):
@@ -67,18 +72,21 @@ class MemberExcluded(Struct, frozen=True):
 
 
 class MemberReplaced(Struct, frozen=True):
-    """A later start was registered in a member's place. Only nodes of that name receive this."""
+    """A newer process has registered under a member's name.
+
+    Only the nodes of that name receive this message.
+    """
 
     id: str
     incarnation: int  # the one that was replaced
 
 
 class StoreUnverified(Struct, frozen=True):
-    """The store may have lost writes: every member must attach."""
+    """The store may have lost writes, so every member must send it the state on its disk."""
 
 
 class Subscribed(Struct, frozen=True):
-    """The subscription was made or renewed; earlier messages may have been missed."""
+    """The node has subscribed to the store's broadcasts, and may have missed earlier ones."""
 
 
 # On the members' channel, to which only the master subscribes.

@@ -1,4 +1,4 @@
-"""Effects of the core: what is to be done.
+"""The effects that the core returns: actions that its driver must carry out.
 
 The input that reports the result of each effect:
 
@@ -35,25 +35,25 @@ from peerupgrade.core.model.versions import Behaviour, Version
 class PersistedState(Struct, frozen=True):
     """The state that a node keeps on its own disk."""
 
-    token: str = ""  # new with each start; proves that this node owns its name
-    earlier_tokens: tuple[str, ...] = ()  # that the store accepted before, the newest first
+    token: str = ""  # random and new with each start; proves that this node owns its name
+    earlier_tokens: tuple[str, ...] = ()  # those that the store accepted before, the newest first
     admitted_token: str = ""  # the last one that the store accepted
     incarnation: int = 0
-    record: ClusterRecord | None = None  # the newest that it has applied
-    epoch: int = 0  # the highest that it knows
-    turn_progress: TurnProgress | None = None  # of its latest upgrade in a rollout
+    record: ClusterRecord | None = None  # the newest cluster record that the node has applied
+    epoch: int = 0  # the highest epoch that the node knows
+    turn_progress: TurnProgress | None = None  # the progress of its latest upgrade
     store: Annotated[str, levels.ANY] = (
-        ""  # place of the store that admitted it; "": unknown, as in older releases
+        ""  # where the store that admitted it is; "" if unknown, as in older releases
     )
     confirmed: Annotated[Version | None, levels.ANY] = (
-        None  # installed when last confirmed as a member; None: it is none
+        None  # the release with which the store last confirmed it; None if it is no member
     )
     # The acting version before that of `record`, until the switch from it has succeeded.
     owed_from: Annotated[Version | None, levels.ANY] = None
 
 
 class Requester(StrEnum):
-    """The part of a node that sent a request."""
+    """The part of a node that sent a request to the store, and gets the reply."""
 
     MEMBERSHIP = "membership"
     MASTER = "master"
@@ -86,7 +86,7 @@ class Timer(StrEnum):
 
 
 class CallStore(Struct, frozen=True):
-    """Send a request to the store."""
+    """Send a request to the store. The reply returns to the requester with the same `call`."""
 
     requester: Requester
     request: Request
@@ -102,7 +102,7 @@ class CallLock(Struct, frozen=True):
 
 
 class SetTimer(Struct, frozen=True):
-    """Report `TimerFired` at `at_s` of the node's clock."""
+    """Set a timer that delivers the input `TimerFired` at `at_s` on the node's clock."""
 
     timer: Timer
     at_s: float
@@ -124,29 +124,30 @@ class Switch(Struct, frozen=True):
 
 
 class Operate(Struct, frozen=True):
-    """Operate at `version` from now on; None: the node is suspended, for the given reason."""
+    """Let the program operate at `version`; with None, suspend it for the given reason."""
 
     version: Version | None
     reason: str
 
 
 class Drain(Struct, frozen=True):
-    """Report when no guarded operation with another behaviour is running."""
+    """Wait for the program's operations that began under other versions, then report that."""
 
     behaviour: Behaviour
     attempt: int
 
 
 class WatchMembers(Struct, frozen=True):
-    """Subscribe to the members' channel, or unsubscribe."""
+    """Subscribe to the channel that announces changes of members, or unsubscribe."""
 
     on: bool
 
 
 class RunHooks(Struct, frozen=True):
-    """Run the application's hooks of a job, in order, except those that have succeeded.
+    """Run the program's hooks that are due, in order, except those that have succeeded.
 
-    Runs that were started earlier are ended first. Saves carry `epoch` and `token`.
+    Runs that were started earlier are ended first. Progress is saved with the `epoch` and `token`
+    of this mastership, so that the store refuses it once another node is master.
     """
 
     job: Job
@@ -155,11 +156,14 @@ class RunHooks(Struct, frozen=True):
 
 
 class StopHooks(Struct, frozen=True):
-    """Interrupt the hooks, because they are no longer due here. No result is reported."""
+    """Interrupt the program's running hooks, which this node should no longer run.
+
+    No result is reported.
+    """
 
 
 class ConvertDocuments(Struct, frozen=True):
-    """Convert documents of a collection to the format `target` with the application's codec."""
+    """Convert documents of a collection to the format `target` with the program's functions."""
 
     collection: str
     target: str
@@ -168,11 +172,11 @@ class ConvertDocuments(Struct, frozen=True):
 
 
 class TurnStepOrder(Struct, frozen=True):
-    """A step of this node's upgrade.
+    """The order to run one step of this node's upgrade, such as drain or install.
 
     Attributes:
-        progress: the step, as saved to disk.
-        check_only: whether to find out if the step has run already, instead of running it.
+        progress: The step, as saved to disk.
+        check_only: Whether to find out if the step has run already, instead of running it.
     """
 
     progress: TurnProgress
@@ -180,25 +184,31 @@ class TurnStepOrder(Struct, frozen=True):
 
 
 class RunTurnStep(Struct, frozen=True):
-    """Run a step. The installed version is read again before the result is reported."""
+    """Run a step of this node's upgrade, such as drain or install.
+
+    The installed version is read again before the result is reported.
+    """
 
     order: TurnStepOrder
 
 
 class StopTurnStep(Struct, frozen=True):
-    """Interrupt the running step; `TurnStepEnded` reports it as failed, with the note."""
+    """Interrupt the running step of this node's upgrade, and report it as failed with `note`."""
 
     note: str = "stopped, because the rollout no longer asks for it"
 
 
 class RunProbes(Struct, frozen=True):
-    """Probe the node's program."""
+    """Run the health probes of the node's program."""
 
     call: int
 
 
 class MeasureChecks(Struct, frozen=True):
-    """Measure all checks on this `node`, and those that compare nodes also on some `others`."""
+    """Measure the checks of a rollout on the upgraded `node`.
+
+    Checks that compare it with other nodes are also measured on the `others`.
+    """
 
     call: int
     node: str
@@ -213,7 +223,7 @@ class SendPacket(Struct, frozen=True):
 
 
 class SendToMaster(Struct, frozen=True):
-    """Send a message on the members' channel. It may be lost."""
+    """Send a message to the master through the store's publish/subscribe. It may be lost."""
 
     message: FloorAcknowledged
 

@@ -1,4 +1,4 @@
-"""Inputs of the core: what has happened."""
+"""The inputs of the core: events and results that its driver reports to it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class StoreReplied(Struct, frozen=True):
-    """The reply to `CallStore`; `asked_s`: when the request was sent."""
+    """The store's reply to a `CallStore` effect; `asked_s` is when the request was sent."""
 
     requester: Requester
     call: int
@@ -34,7 +34,7 @@ class StoreReplied(Struct, frozen=True):
 
 
 class LockReplied(Struct, frozen=True):
-    """The reply to `CallLock`."""
+    """A lock server's reply to a `CallLock` effect."""
 
     server: int
     round: int
@@ -49,7 +49,7 @@ class TimerFired(Struct, frozen=True):
 
 
 class Persisted(Struct, frozen=True):
-    """The state is on disk."""
+    """The node's state has been written to its disk."""
 
     state: PersistedState
 
@@ -61,26 +61,26 @@ class PersistFailed(Struct, frozen=True):
 
 
 class Switched(Struct, frozen=True):
-    """All callbacks have succeeded."""
+    """The program's callbacks for a new acting version have all succeeded."""
 
     attempt: int
 
 
 class SwitchFailed(Struct, frozen=True):
-    """A callback has failed."""
+    """One of the program's callbacks for a new acting version has failed."""
 
     attempt: int
     error: str
 
 
 class Drained(Struct, frozen=True):
-    """All operations of the previous version have ended."""
+    """All of the program's operations that began under the previous version have ended."""
 
     attempt: int
 
 
 class StillRunning(Struct, frozen=True):
-    """An operation of the previous version has not ended for a while."""
+    """An operation that began under the previous version is taking long, and delays a switch."""
 
     attempt: int
     operation: str
@@ -94,7 +94,7 @@ class BroadcastReceived(Struct, frozen=True):
 
 
 class MemberMessagesReceived(Struct, frozen=True):
-    """News of members have arrived together by publish/subscribe, in this order."""
+    """Several messages about members have arrived by publish/subscribe, in this order."""
 
     messages: tuple[MemberMessage, ...]
 
@@ -106,20 +106,23 @@ class PacketReceived(Struct, frozen=True):
 
 
 class ContractedEarly(Struct, frozen=True):
-    """A database lacks what the acting version needs; `revision`: "" if it is whole again."""
+    """A schema change has removed something from a database that the acting version needs.
+
+    `revision` names that change. It is "" once the database is complete again.
+    """
 
     revision: str
 
 
 class HooksDone(Struct, frozen=True):
-    """All hooks of a job have succeeded, and the store has recorded it."""
+    """All of the program's due hooks have succeeded, and the store has recorded that."""
 
     job: Job
     epoch: int
 
 
 class HooksFailed(Struct, frozen=True):
-    """A hook has failed."""
+    """One of the program's hooks or migrations has failed."""
 
     job: Job
     epoch: int
@@ -127,19 +130,23 @@ class HooksFailed(Struct, frozen=True):
 
 
 class ObservedLatency(Struct, frozen=True):
-    """95th percentile of the application's latency, in seconds; 0: there were no requests."""
+    """The 95th percentile of the latency of the program's requests to the store.
+
+    It is given in seconds, for the recent past and for a time at rest. 0 means that there were no
+    requests.
+    """
 
     recent_s: float = 0.0
     baseline_s: float = 0.0
 
 
 class DocumentsConverted(Struct, frozen=True):
-    """The results of `ConvertDocuments`.
+    """The program has converted a batch of documents, as `ConvertDocuments` asked.
 
     Attributes:
-        done: one result for each document, with an error if it failed.
-        took_s: time spent in the codec.
-        latency: of the application's commands in the meantime.
+        done: One result for each document, with an error if it failed.
+        took_s: The time spent in the codec.
+        latency: The latency of the program's own requests in the meantime.
     """
 
     call: int
@@ -149,7 +156,7 @@ class DocumentsConverted(Struct, frozen=True):
 
 
 class StepOutcome(StrEnum):
-    """Result of running or checking a step."""
+    """The result of running a step of a node upgrade, or of checking whether it has run."""
 
     DONE = "done"
     NOT_DONE = "not done"  # a check found that it has not run
@@ -158,7 +165,7 @@ class StepOutcome(StrEnum):
 
 
 class TurnStepEnded(Struct, frozen=True):
-    """A step has run or was checked; `note`: its output."""
+    """A step of this node's upgrade has run or was checked; `note` is its output."""
 
     order: TurnStepOrder
     outcome: StepOutcome
@@ -166,21 +173,24 @@ class TurnStepEnded(Struct, frozen=True):
 
 
 class TurnStepWaits(Struct, frozen=True):
-    """A running step cannot go on; `reason`: what it waits for, or "" once it goes on."""
+    """The running step of this node's upgrade is waiting.
+
+    `reason` says for what, and is "" once the step continues.
+    """
 
     order: TurnStepOrder
     reason: str
 
 
 class Probed(Struct, frozen=True):
-    """The result of `RunProbes`; `error`: why the program is unhealthy, or ""."""
+    """The result of the program's health probes; `error` is "" if they have passed."""
 
     call: int
     error: str = ""
 
 
 class ChecksMeasured(Struct, frozen=True):
-    """The result of `MeasureChecks`, by the name of the check."""
+    """One new sample of each check on an upgraded node, by the name of the check."""
 
     call: int
     samples: Mapping[str, Sample]
@@ -196,7 +206,7 @@ class ProgramState(StrEnum):
 
 
 class ProgramChanged(Struct, frozen=True):
-    """The program's state has changed; `detail`: how it exited."""
+    """The program has started, stopped or exited; `detail` says how it exited."""
 
     state: ProgramState
     detail: str = ""
@@ -215,14 +225,14 @@ class InstalledChanged(Struct, frozen=True):
 
 
 class DetailsChanged(Struct, frozen=True):
-    """The store should show another address or other labels of this node; None: as before."""
+    """The node has a new address or new labels for the store to show. None means unchanged."""
 
     address: str | None = None
     labels: Mapping[str, str] | None = None
 
 
 class SetAway(Struct, frozen=True):
-    """Go out of service while software is replaced, or serve again."""
+    """Take the node out of service while its software is replaced, or let it serve again."""
 
     away: bool
 

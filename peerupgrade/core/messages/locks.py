@@ -8,14 +8,14 @@ from msgspec import Struct
 
 
 class AcquireLock(Struct, frozen=True):
-    """Set the lock key if it is free."""
+    """Take the master's lock on one server for `ttl_ms`, if no other node holds it."""
 
     token: str
     ttl_ms: int
 
 
 class ExtendLock(Struct, frozen=True):
-    """Extend the lock key if it still holds `token`; an expired key is never created again."""
+    """Extend the master's lock if it still holds `token`; an expired lock stays expired."""
 
     token: str
     ttl_ms: int
@@ -23,7 +23,7 @@ class ExtendLock(Struct, frozen=True):
 
 
 class ReleaseLock(Struct, frozen=True):
-    """Delete the lock key if it holds `token`, and notify the other nodes."""
+    """Release the master's lock if it holds `token`, and notify the other nodes."""
 
     token: str
 
@@ -32,7 +32,10 @@ LockRequest: TypeAlias = AcquireLock | ExtendLock | ReleaseLock
 
 
 class LockReply(Struct, frozen=True):
-    """Reply of one lock server; `remaining_ms`: how long another node's key remains valid."""
+    """The reply of one lock server in the election of the master.
+
+    If it is not granted, `remaining_ms` says how long another node's lock remains valid.
+    """
 
     granted: bool
     remaining_ms: int = 0

@@ -1,4 +1,4 @@
-"""How messages on the members' channel change a copy of the store's state."""
+"""Applies broadcasts about members to the master's copy of the store's state."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from peerupgrade.core.model.snapshot import Snapshot
 
 
 def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapshot | None:
-    """Apply the changes of members that are newer than the copy; None if one was missed."""
+    """Return the snapshot with those changes of members applied that it does not have yet.
+
+    The result is None if a change was missed, so that the store must be read again.
+    """
     members, slots, revision = dict(snapshot.members), snapshot.slots, snapshot.members_revision
     for change in changes:
         if change.members_revision <= revision:
@@ -31,16 +34,23 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
 
 
 def with_acknowledgements(snapshot: Snapshot, messages: Sequence[FloorAcknowledged]) -> Snapshot:
-    """Apply what members have acknowledged directly, as far as it concerns the current raise."""
+    """Return the snapshot with the members' direct acknowledgements of the current raise.
+
+    Acknowledgements of another raise, or from an earlier start of a member, are ignored.
+    """
     record = snapshot.record
     if record is None or not record.is_raising or not messages:
         return snapshot
     members, floor = dict(snapshot.members), (record.epoch, record.floor_revision)
-    for one in messages:
-        known = members.get(one.id)
+    for message in messages:
+        known = members.get(message.id)
         if known is None or known.acknowledged_revision >= record.floor_revision:
             continue
+        # A late message from an earlier start or about an earlier floor proves nothing (R19).
         # mutant: R19a, R19b
-        if known.incarnation == one.incarnation and (one.epoch, one.floor_revision) == floor:
-            members[one.id] = replace(known, acknowledged_revision=record.floor_revision)
+        if (
+            known.incarnation == message.incarnation
+            and (message.epoch, message.floor_revision) == floor
+        ):
+            members[message.id] = replace(known, acknowledged_revision=record.floor_revision)
     return snapshot.updated(members=members)

@@ -5,6 +5,9 @@ new ones, each with a higher `number`. Others may only change the condition of i
 `suspect` or `failed`. So two heartbeats of one node can always be ordered, however they arrived,
 and receiving one twice changes nothing.
 
+A heartbeat's `number` does the job of the incarnation number in SWIM. Our `incarnation` is
+something else: the store assigns it to each start of a node.
+
 Every packet carries a `Digest`. Two nodes with equal digests know the same heartbeats and record.
 """
 
@@ -24,7 +27,7 @@ _LABEL_BYTES_MAX, _LABEL_OVERHEAD_BYTES = 1_000, 4
 
 
 class Condition(StrEnum):
-    """Reachability of a node."""
+    """Whether a node is reachable, as far as gossip knows."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"  # did not answer, and can still refute the suspicion
@@ -33,20 +36,18 @@ class Condition(StrEnum):
 
 
 class Heartbeat(Struct, frozen=True):
-    """State of one node.
+    """The state of one node, as it travels by gossip.
 
     Attributes:
-        id: the node's name.
-        incarnation: assigned when the store admitted the node.
-        number: grows with each heartbeat of the node.
-        installed: installed version as text; gossip does not compare versions.
-        lowest: lowest supported version.
-        address: `host:port` of its gossip.
-        condition: as the sender of the packet sees it.
-        operating: the version it operates at; "": it does not operate.
-        membership: its membership state.
-        reported_by: the node that suspected or failed it; "" for the node's own heartbeats.
-        zone, labels: from its configuration; see `fitting_labels`.
+        incarnation: The number that the store assigned when it admitted this start of the node.
+        number: Grows with each new heartbeat of the node.
+        installed: The installed version as text, because gossip does not compare versions.
+        lowest: The lowest supported version.
+        address: The `host:port` of its gossip.
+        condition: Its reachability, as the sender of the packet sees it.
+        operating: The version that it operates at; "" if it does not operate.
+        reported_by: The node that declared it suspect or failed; "" in its own heartbeats.
+        zone, labels: Its configured zone, and as many of its labels as fit.
     """
 
     id: str
@@ -64,7 +65,7 @@ class Heartbeat(Struct, frozen=True):
 
 
 def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the labels that a heartbeat has room for; the store has all of them.
+    """Return the labels of a node that fit into its gossip packets; the store has them all.
 
     A heartbeat must fit into a datagram, or its node could not refute a suspicion.
     """
@@ -77,11 +78,12 @@ def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
 
 
 class Digest(Struct, frozen=True):
-    """Summary of what the sender knows.
+    """A summary of what the sender of a gossip packet knows, to detect differences.
 
     Attributes:
-        generation, revision, epoch: of the newest record that it has applied; "" and 0 without one.
-        table: 64-bit hash of all heartbeats, independent of their order.
+        generation, revision, epoch: Identify the newest cluster record that it has applied; "" and
+            0 if it has none.
+        table: A 64-bit hash of all heartbeats, independent of their order.
     """
 
     generation: str = ""
@@ -91,11 +93,11 @@ class Digest(Struct, frozen=True):
 
 
 class Ping(Struct, frozen=True):
-    """Ask for an `Ack`.
+    """A gossip packet that asks a node to prove with an `Ack` that it is alive.
 
     Attributes:
-        target: the node that should answer; any other node at this address ignores the ping.
-        address: where to send the answer.
+        target: The node that should answer; any other node at this address ignores the ping.
+        address: Where to send the answer.
     """
 
     sender: str
@@ -107,7 +109,10 @@ class Ping(Struct, frozen=True):
 
 
 class PingRequest(Struct, frozen=True):
-    """Ask another node to ping `target`, and to forward the answer to `address`."""
+    """Ask another node to ping `target`, and to forward the answer to `address`.
+
+    This is the indirect probe of SWIM, its "ping-req".
+    """
 
     sender: str
     digest: Digest
@@ -119,7 +124,7 @@ class PingRequest(Struct, frozen=True):
 
 
 class Ack(Struct, frozen=True):
-    """Answer to `Ping` and `PingRequest`: `target` is alive."""
+    """The answer to a direct or indirect ping, which shows that `target` is alive."""
 
     sender: str
     digest: Digest
@@ -129,12 +134,12 @@ class Ack(Struct, frozen=True):
 
 
 class Update(Struct, frozen=True):
-    """News about nodes, and possibly a new record.
+    """A gossip packet with news about nodes, and possibly a new cluster record.
 
     Attributes:
-        record: the sender's newest record, if the receiver may not have it.
-        relay_until: forward the packet to all nodes after yourself up to this one; "": do not
-            forward.
+        record: The sender's newest record, if the receiver may not have it.
+        relay_until: The receiver forwards the packet to all nodes whose names follow its own, up to
+            this name. With "", it does not forward the packet.
     """
 
     sender: str
@@ -145,7 +150,10 @@ class Update(Struct, frozen=True):
 
 
 class Table(Struct, frozen=True):
-    """Everything the sender knows; `answer_to`: where to send a table in return, "" for none."""
+    """A gossip packet with all heartbeats and the cluster record that the sender knows.
+
+    Unless `answer_to` is "", the receiver sends its own table to that address.
+    """
 
     sender: str
     digest: Digest

@@ -16,34 +16,38 @@ from peerupgrade.wording.sentences import with_detail
 
 
 class View(Struct, frozen=True):
-    """The current cluster record."""
+    """The current cluster record, and the identity of the server process that returned it."""
 
     record: ClusterRecord | None
     identity: str
-    verification: int = 0  # id of the quarantine while the store is unverified; 0: none
+    verification: int = 0  # the id of the quarantine while the store is unverified; otherwise 0
 
     @property
     def verified(self) -> bool:
-        """True if the record was verified on the server process that replied."""
+        """True if the store can be trusted not to have lost writes.
+
+        That is so if the cluster record was last verified on the very server process that replied.
+        """
         return self.record is not None and self.record.identity == self.identity
 
 
 class SnapshotRead(Struct, frozen=True):
-    """Reply to `ReadSnapshot`."""
+    """The whole state of the cluster in the store, as the reply to `ReadSnapshot`."""
 
     snapshot: Snapshot
 
 
 class SeedsFound(Struct, frozen=True):
-    """Reply to `FindSeeds`: `host:port` of each member, empty if no other member gossips."""
+    """The gossip addresses (`host:port`) of a few other members; empty if none gossips."""
 
     addresses: tuple[str, ...]
 
 
 class Admitted(Struct, frozen=True):
-    """The node is registered. On standby, `rule` says why it may not operate yet.
+    """The store has registered the node. If it is on standby, `rule` says why.
 
-    `acknowledged_revision` is what the store assumes to be acknowledged; see `Member`.
+    `acknowledged_revision` is the revision of the cluster record that the store now assumes the
+    node to know.
     """
 
     incarnation: int
@@ -54,21 +58,24 @@ class Admitted(Struct, frozen=True):
 
 
 class Attached(Struct, frozen=True):
-    """The persisted state was merged. A master verifies the store when the quarantine ends."""
+    """The store has merged the state that a node had saved on its disk.
+
+    A master verifies the store once all members have had time to do the same.
+    """
 
     incarnation: int
     view: View
 
 
 class Done(Struct, frozen=True):
-    """The change was written; `durable`: enough replicas have confirmed it."""
+    """The change was written; `durable` says whether enough replicas have confirmed it."""
 
     view: View
     durable: bool = True
 
 
 class Claimed(Struct, frozen=True):
-    """The epoch of the new mastership."""
+    """The store has accepted a new master, and has assigned this epoch to it."""
 
     epoch: int
     view: View
@@ -85,14 +92,14 @@ class Refused(Struct, frozen=True):
 
 
 class NotMember(Struct, frozen=True):
-    """The node is not registered under this incarnation."""
+    """The store does not know this start of the node; a tombstone says who excluded it."""
 
     view: View
     tombstone: Tombstone | None = None
 
 
 class Unverified(Struct, frozen=True):
-    """The store's identity has changed, or it has no record. Nothing was written."""
+    """The store may have lost writes, or has no cluster record. Nothing was written."""
 
     view: View
 
@@ -104,7 +111,7 @@ class Conflict(Struct, frozen=True):
 
 
 class Fenced(Struct, frozen=True):
-    """A newer mastership has begun. Nothing was written."""
+    """The sender is no longer master, because a newer one has begun. Nothing was written."""
 
     view: View
 
@@ -113,9 +120,9 @@ class Failed(Struct, frozen=True):
     """There was no usable reply, so the request may or may not have been carried out.
 
     Attributes:
-        reason: what went wrong.
-        hint: how to fix it.
-        refused: whether the server answered but refused to work, for example because it is full.
+        reason: What went wrong.
+        hint: How to fix it.
+        refused: Whether the server answered but refused to work, for example because it is full.
     """
 
     reason: str
@@ -124,7 +131,7 @@ class Failed(Struct, frozen=True):
 
     @classmethod
     def from_error(cls, error: PeerUpgradeError) -> Self:
-        """Convert an error of an adapter."""
+        """Convert an error of the connection to the store into a failed reply."""
         unreachable = isinstance(error, UnavailableError) and not isinstance(
             error, ServerRefusesError
         )
@@ -135,20 +142,27 @@ class Failed(Struct, frozen=True):
 
 
 class Written(Struct, frozen=True):
-    """All changes were written; `stamps` in the order of the changes, 0 for a deleted document."""
+    """All changes of documents were written.
+
+    `stamps` has the new stamp of each document in the order of the changes, or 0 for a deleted one.
+    """
 
     stamps: tuple[int, ...]
 
 
 class Mismatch(Struct, frozen=True):
-    """Nothing was written, because change number `index` expected another stamp than `stamp`."""
+    """A conditional write was refused, because a document has changed. Nothing was written.
+
+    `index` is the position of that change in the request, and `stamp` is the document's actual
+    stamp.
+    """
 
     index: int
     stamp: int
 
 
 class MemberRead(Struct, frozen=True):
-    """The reply to `ReadMember`; incarnation 0: there is no such member."""
+    """The reply to `ReadMember`. The incarnation is 0 if there is no such member."""
 
     incarnation: int
     members_revision: int
@@ -159,7 +173,8 @@ class Stale(Struct, frozen=True):
     """Nothing was written, because the writer's acting version or membership has ended (R8).
 
     Attributes:
-        reason: "acting" or "member"; "fence": the partition must be fenced first; "layout": the
+        reason: "acting" if the acting version has changed, "member" if the membership has ended,
+            "fence" if the partition first needs the current cluster record, or "layout" if the
             shared data is being repartitioned, or has been (R39).
     """
 
@@ -167,7 +182,7 @@ class Stale(Struct, frozen=True):
 
 
 class Unmoved(Struct, frozen=True):
-    """Nothing was written: the document of a change must first be copied from the older layout."""
+    """Nothing was written, because a document must first be moved to its new partition."""
 
     change: int  # its index in the request
 
@@ -175,18 +190,18 @@ class Unmoved(Struct, frozen=True):
 class Scattered(Struct, frozen=True):
     """Nothing was written, because the keys of the changes are in different partitions.
 
-    `keys`: one of each partition.
+    `keys` has one key from each of these partitions.
     """
 
     keys: tuple[str, ...]
 
 
 class Fetched(Struct, frozen=True):
-    """The documents in the order of the keys; None for a missing one.
+    """The requested documents in the order of their keys, with None for each missing one.
 
     Attributes:
-        expired: indexes of missing ones that the store still has, because they were deleted or have
-            expired a short time ago.
+        expired: The indexes of missing documents that the store still has, because they were
+            deleted or have expired a short time ago.
     """
 
     documents: tuple[StoredDocument | None, ...]
@@ -194,7 +209,7 @@ class Fetched(Struct, frozen=True):
 
 
 class Scanned(Struct, frozen=True):
-    """Some documents and the next cursor; "0" means that the scan is complete.
+    """Some documents of a scan and the next cursor; "0" means that the scan is complete.
 
     Documents that exist during the whole scan are returned at least once.
     """
@@ -204,25 +219,32 @@ class Scanned(Struct, frozen=True):
 
 
 class Imported(Struct, frozen=True):
-    """The partition knows all keys of the request; `durable`: the replicas do, too."""
+    """A new partition has received copies of documents from an earlier layout.
+
+    It now knows all keys of the request. `durable` says whether its replicas do, too.
+    """
 
     durable: bool = True
 
 
 class Removed(Struct, frozen=True):
-    """Number of documents that this part of the collection still has."""
+    """Moved documents were removed from their old partition; `left` more remain there."""
 
     left: int
 
 
 class Moved(Struct, frozen=True):
-    """Progress of each part: the cursor where to continue, and how many documents it still has."""
+    """The progress of moving documents to new partitions.
+
+    For each part of a collection, it has the cursor at which to continue and the number of
+    documents that are left.
+    """
 
     parts: Mapping[str, tuple[str, int]]
 
 
 class Share(Struct, frozen=True):
-    """Documents to convert, found between the cursors `start` and `end`."""
+    """A batch of documents for a node to convert, from between the cursors `start` and `end`."""
 
     start: str
     end: str
@@ -230,11 +252,13 @@ class Share(Struct, frozen=True):
 
 
 class NoShare(Struct, frozen=True):
-    """There is nothing to convert now; the results of the request were written.
+    """The store has no documents for this node to convert now.
+
+    The results that the request contained were written.
 
     Attributes:
-        reason: "done"; "taken": another node has a share for `wait_ms`; "full": too many documents
-            have failed.
+        reason: "done" if nothing is left, "taken" if another node has reserved the work for
+            `wait_ms`, or "full" if too many documents have failed.
     """
 
     reason: str
@@ -242,15 +266,19 @@ class NoShare(Struct, frozen=True):
 
 
 class NothingToConvert(Struct, frozen=True):
-    """No conversion is due: the raise has not settled, or it is paused, complete or unverified."""
+    """No conversion of shared data is due.
+
+    Either not all members have confirmed the acting version, or the conversion is paused or
+    complete, or the store is unverified.
+    """
 
 
 class Audited(Struct, frozen=True):
-    """Result of one audit request.
+    """The result of scanning some documents of a collection for older formats.
 
     Attributes:
-        ended: a complete scan has found no document in another format.
-        older: documents in other formats that this request has found.
+        ended: Whether a complete scan has found no document in another format.
+        older: The number of documents in other formats that this request has found.
     """
 
     ended: bool
@@ -258,7 +286,7 @@ class Audited(Struct, frozen=True):
 
 
 class Resolved(Struct, frozen=True):
-    """Number of documents that the decision applied to."""
+    """The number of unconvertible documents that an operator's decision applied to."""
 
     count: int
 

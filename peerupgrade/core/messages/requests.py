@@ -33,7 +33,7 @@ class ReadSnapshot(Struct, frozen=True):
 
 
 class ReadMember(Struct, frozen=True):
-    """Read the record and the incarnation of one member at the same moment."""
+    """Read the cluster record together with the number of one member's registration."""
 
     id: str
 
@@ -42,8 +42,8 @@ class FindSeeds(Struct, frozen=True):
     """Find the gossip addresses of a few other members.
 
     Attributes:
-        id: the node that asks.
-        draw: a random number, for stores that cannot draw one themselves.
+        id: The node that asks.
+        draw: A random number, for stores that cannot draw one themselves.
     """
 
     id: str
@@ -65,10 +65,10 @@ class Admit(Struct, frozen=True):
 
     id: str
     token: str  # new with each start of the process
-    # Accepted earlier and kept on disk: they prove that this node owns the name.
+    # Tokens of earlier starts, kept on disk. They prove that this node owns the name.
     earlier_tokens: tuple[str, ...]
     incarnation: int  # the last one on disk
-    generation: str  # "" if there is none on disk
+    generation: str  # the id of the cluster on its disk; "" if there is none
     number: int  # grows with each request of the same token
     installed: Version
     lowest: Version
@@ -80,11 +80,11 @@ class Admit(Struct, frozen=True):
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     steps: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     scheme: str = PEP440.text  # how the node parses versions
-    lowest_level: int = LOWEST_LEVEL  # of the protocol, as for `Member`
+    lowest_level: int = LOWEST_LEVEL  # the protocol levels that its release speaks
     highest_level: int = LOWEST_LEVEL
-    release: str = ""  # of peerupgrade
+    release: str = ""  # its release of peerupgrade
     prepares: bool = False  # whether it has a prepare step
-    bake_ms: int = 0  # as for `Member`
+    bake_ms: int = 0  # the bake time that it asks for (R50)
     ephemeral: bool = False
     health: Health | None = None  # so that no raise begins before its first report (R33)
 
@@ -116,8 +116,8 @@ class Report(Struct, frozen=True):
 class Leave(Struct, frozen=True):
     """Remove a member at its own request.
 
-    With `linger_ms`, it stays on standby under a last lease of that length, so that the acting
-    version cannot rise before a successor has taken its place (R52).
+    With `linger_ms`, the member stays on standby under a last lease of that length, so that the
+    acting version cannot rise before a successor has taken its place (R52).
     """
 
     id: str
@@ -127,13 +127,14 @@ class Leave(Struct, frozen=True):
 
 
 class Exclude(Struct, frozen=True):
-    """Remove a member that is unreachable. The excluded incarnation never returns.
+    """Remove a member that is unreachable. That start of the node can never return.
 
     Attributes:
-        incarnation: the one to remove; the request does nothing if another one has registered.
-        token, epoch: the mastership, if a master asks; "" for an operator.
-        lease_until_ms: end of the lease as the master knows it; a lease renewed since then is
-            respected.
+        incarnation: The registration to remove. The request does nothing if the node has registered
+            again.
+        token, epoch: Identify the mastership if a master asks. An operator leaves them empty.
+        lease_until_ms: The end of the lease as the master knows it. A lease that was renewed since
+            then is respected.
     """
 
     id: str
@@ -147,7 +148,7 @@ class Exclude(Struct, frozen=True):
 
 
 class SetHold(Struct, frozen=True):
-    """Set a hold; `by` and `reason` are shown to everyone.
+    """Hold the acting version, or pause the conversion. Everyone sees `by` and `reason`.
 
     Attributes:
         kind: "hold" holds the acting version, "pause" pauses the conversion of shared data.
@@ -160,7 +161,7 @@ class SetHold(Struct, frozen=True):
 
 
 class ReleaseHold(Struct, frozen=True):
-    """End a hold; `kind` as for `SetHold`."""
+    """End a hold of the acting version, or with `kind` "pause" a pause of the conversion."""
 
     by: str
     reason: str = ""
@@ -171,9 +172,9 @@ class SetRollout(Struct, frozen=True):
     """Start or change a rollout, unless the record has changed since the operator's decision.
 
     Attributes:
-        revision: of the record that the decision was made from.
-        rollout: the new state.
-        kind, by, reason: for the history.
+        revision: The revision of the cluster record that the decision was made from.
+        rollout: The new state of the rollout.
+        kind, by, reason: The entry for the history.
     """
 
     revision: int
@@ -184,7 +185,7 @@ class SetRollout(Struct, frozen=True):
 
 
 class SetDowngrade(Struct, frozen=True):
-    """Request a lower acting version; attributes as for `SetRollout`."""
+    """Ask the master for a lower acting version, if the record still has this `revision`."""
 
     revision: int
     downgrade: Downgrade
@@ -194,7 +195,7 @@ class SetDowngrade(Struct, frozen=True):
 
 
 class SetFreezes(Struct, frozen=True):
-    """Replace all freezes; attributes as for `SetRollout`."""
+    """Replace all freezes, if the cluster record still has this `revision`."""
 
     revision: int
     freezes: tuple[Freeze, ...]
@@ -204,7 +205,7 @@ class SetFreezes(Struct, frozen=True):
 
 
 class SetBake(Struct, frozen=True):
-    """End the bake time early; attributes as for `SetRollout`."""
+    """End the bake time early, if the cluster record still has this `revision`."""
 
     revision: int
     bake: Bake
@@ -214,7 +215,7 @@ class SetBake(Struct, frozen=True):
 
 
 class SetRepartition(Struct, frozen=True):
-    """Announce another number of partitions; attributes as for `SetRollout`."""
+    """Announce another number of partitions, if the record still has this `revision`."""
 
     revision: int
     repartition: Repartition
@@ -227,10 +228,10 @@ class TakeSlot(Struct, frozen=True):
     """Ask for permission to take a member down.
 
     Attributes:
-        budget: how many members may be down at the same time.
-        token, epoch: the mastership, if a master asks; "" for an operator.
-        revision: of the record that the master decided from.
-        others: more members to take down. The slots are granted for all of them, or for none.
+        budget: How many members may be down at the same time.
+        token, epoch: Identify the mastership if a master asks. An operator leaves them empty.
+        revision: The revision of the cluster record that the master decided from.
+        others: More members to take down. The slots are granted for all of them, or for none.
     """
 
     id: str
@@ -243,12 +244,12 @@ class TakeSlot(Struct, frozen=True):
 
     @property
     def ids(self) -> tuple[str, ...]:
-        """All members whose slots are taken."""
+        """The names of all members that this request asks to take down."""
         return (self.id, *self.others)
 
 
 class SlotOutcome(StrEnum):
-    """What happened to a member that held a slot."""
+    """What happened to a member while somebody had permission to take it down."""
 
     UP = "up"  # it was down and operates again
     UNUSED = "unused"  # it was not taken down
@@ -256,7 +257,7 @@ class SlotOutcome(StrEnum):
 
 
 class ReturnSlot(Struct, frozen=True):
-    """Return a slot.
+    """Give back the permission to take a member down, its slot.
 
     The store checks that a member is `UP`; for the other outcomes it trusts the caller. `token`,
     `epoch` and `others` are as for `TakeSlot`.
@@ -271,12 +272,15 @@ class ReturnSlot(Struct, frozen=True):
 
     @property
     def ids(self) -> tuple[str, ...]:
-        """All members whose slots are returned."""
+        """The names of all members for which this request gives back the permission."""
         return (self.id, *self.others)
 
 
 class Claim(Struct, frozen=True):
-    """Take the next epoch. The lock in the store must be held with `token`."""
+    """Become master: ask the store for the next epoch, which serves as a fencing token.
+
+    The node must hold the lock in the store with `token`.
+    """
 
     id: str
     token: str
@@ -284,14 +288,13 @@ class Claim(Struct, frozen=True):
 
 
 class Commit(Struct, frozen=True):
-    """Write a new record, unless anything that it was decided from has changed.
+    """Write a master's new cluster record, unless the state has changed since its decision.
 
     The store itself counts the revision and sets the times.
 
     Attributes:
-        record: the new record.
-        inputs: what the decision was made from, for the history.
-        repair: whether the record verifies the store after its quarantine.
+        inputs: What the decision was made from, as text for the history.
+        repair: Whether this commit marks the store as verified, after it may have lost writes.
     """
 
     token: str
@@ -310,12 +313,11 @@ class SaveHook(Struct, frozen=True):
     """Save the progress of one of the application's hooks.
 
     Attributes:
-        phase, version, name: identify the hook.
-        checkpoint: JSON that only the hook understands.
-        done, total: its progress.
-        number: grows with each save.
-        finished: whether the hook has succeeded.
-        failure: why it failed.
+        checkpoint: Where the hook continues, as JSON that only the hook understands.
+        done, total: Its progress, in units that the hook chooses.
+        number: Grows with each save, so that the store can refuse a late one.
+        finished: Whether the hook has succeeded.
+        failure: Why it failed.
     """
 
     token: str
@@ -332,7 +334,7 @@ class SaveHook(Struct, frozen=True):
 
 
 class Attach(Struct, frozen=True):
-    """Bring a node's persisted state to a store that may have lost writes.
+    """Send the state on a node's disk to a store that may have lost writes.
 
     A node that operates keeps its incarnation; a node that has just started gets a new one. A node
     without persisted state attaches on standby, so that there is a candidate for master.
@@ -345,14 +347,16 @@ class Attach(Struct, frozen=True):
 
 
 class Fence(Struct, frozen=True):
-    """Bring a partition of the shared data up to date, so that it accepts the right writes (R38).
+    """Give a partition the current cluster record, so that it refuses outdated writers.
+
+    A partition may be on another server, and cannot read the record or the members itself (R38).
 
     Attributes:
-        identity: the partition's server process, which was read before the record.
-        record: of the cluster, read from its own store.
-        writer: a member that wants to write, or must not any longer; "": none.
-        incarnation: of the writer; 0: it is no longer a member.
-        members_revision: when the writer was read.
+        identity: The partition's server process, which was read before the record.
+        record: The cluster record, as read from the cluster's own store.
+        writer: A member that wants to write, or must no longer do so; "" for none.
+        incarnation: The writer's registration; 0 if it is no longer a member.
+        members_revision: The revision of the members when the writer was read.
     """
 
     identity: str
@@ -392,7 +396,10 @@ ControlRequest: TypeAlias = (
 
 
 class Origin(Struct, frozen=True):
-    """The writer of shared data, and the acting version under which it writes (R8)."""
+    """Identifies the member that writes shared data, and the acting version that it assumes.
+
+    Every write carries this as a fencing token, and the store refuses an outdated one (R8).
+    """
 
     id: str
     incarnation: int
@@ -404,10 +411,10 @@ class StoredDocument(Struct, frozen=True):
     """One document of shared data.
 
     Attributes:
-        format: the version that introduced its format, as text. It is compared for equality only.
-        stamp: changes with every write of an application; a conversion keeps it.
-        payload: the encoded document.
-        expires_at_ms: 0: it does not expire.
+        format: The version that introduced its format, as text. It is compared for equality only.
+        stamp: Changes with every write of an application. A conversion keeps it.
+        payload: The encoded document.
+        expires_at_ms: When it expires, by the store's clock; 0 if it never does.
     """
 
     format: str
@@ -420,7 +427,8 @@ class Put(Struct, frozen=True):
     """Write one document.
 
     Attributes:
-        expect: the stamp that the document must have now; 0: it must not exist; None: no condition.
+        expect: The stamp that the document must have now. With 0 it must not exist, and with None
+            there is no condition.
     """
 
     key: str
@@ -431,14 +439,17 @@ class Put(Struct, frozen=True):
 
 
 class Delete(Struct, frozen=True):
-    """Delete one document, if it exists; `expect` as for `Put`."""
+    """Delete one document, if it exists. Unless `expect` is None, it must have that stamp."""
 
     key: str
     expect: int | None = None
 
 
 class Write(Struct, frozen=True):
-    """Change documents of one collection, all or none; `layout` is where the writer looks."""
+    """Change documents of one collection, all or none.
+
+    `layout` is the number of the layout of partitions that the writer assumes.
+    """
 
     origin: Origin
     collection: str
@@ -454,10 +465,10 @@ class Fetch(Struct, frozen=True):
 
 
 class Scan(Struct, frozen=True):
-    """Read about `count` documents from a cursor; "0" is the start.
+    """Read about `count` documents of a collection from a cursor; "0" is the start.
 
     Attributes:
-        expired: whether expired documents are returned, too.
+        expired: Whether expired documents are returned, too.
     """
 
     collection: str
@@ -467,11 +478,11 @@ class Scan(Struct, frozen=True):
 
 
 class Import(Struct, frozen=True):
-    """Copy documents from an earlier layout, unless this one knows their keys already (R39).
+    """Copy documents to their new partition, unless it knows their keys already (R39).
 
     Attributes:
-        layout: number of the layout to which this partition belongs.
-        documents: by key; None: the earlier layout does not have it.
+        layout: The number of the layout to which this partition belongs.
+        documents: Each key with its document, or with None if the earlier layout does not have it.
     """
 
     collection: str
@@ -480,17 +491,17 @@ class Import(Struct, frozen=True):
 
 
 class Remove(Struct, frozen=True):
-    """Remove documents from an earlier layout, because they have been copied."""
+    """Remove documents from their old partition, after they were copied to the new one."""
 
     collection: str
     keys: tuple[str, ...]
 
 
 class MoveDocuments(Struct, frozen=True):
-    """Move about `count` documents of each part to the current layout.
+    """Move about `count` documents of each given part to their new partitions.
 
     Attributes:
-        parts: parts of collections in the earlier layout, each with the cursor where to continue.
+        parts: Parts of collections in the earlier layout, each with the cursor where to continue.
     """
 
     parts: tuple[tuple[str, str], ...]
@@ -501,20 +512,23 @@ class Conversion(Struct, frozen=True):
     """The result of converting one document: its new payload, or an error."""
 
     key: str
-    format: str  # with which the document was read, like the stamp
+    format: str  # the format and the stamp are those with which the document was read
     stamp: int
     payload: bytes = b""
     error: str = ""
 
 
 class Convert(Struct, frozen=True):
-    """Write converted documents, advance the checkpoint and request the next share of the work.
+    """Write a batch of converted documents, and ask for the next batch (a "share").
+
+    The store advances its checkpoint in the same transaction.
 
     Attributes:
-        target: the format to convert to.
-        share_start, share_end: cursors of the share that `results` belong to; "" without one.
-        count: about how many documents the next share should cover.
-        lease_ms: how long the next share is reserved for this node.
+        target: The format to convert to.
+        share_start, share_end: The cursors of the share that `results` belong to; "" if there is
+            none.
+        count: About how many documents the next share should cover.
+        lease_ms: How long the next share is reserved for this node.
     """
 
     origin: Origin
@@ -541,7 +555,9 @@ class Audit(Struct, frozen=True):
 
 
 class Resolve(Struct, frozen=True):
-    """Decide about documents that could not be converted; "" as `key` means all of them.
+    """Apply an operator's decision about documents that could not be converted.
+
+    With "" as `key`, it applies to all of them.
 
     Attributes:
         action: "retry" converts them again, "skip" sets them aside unconverted, "delete" deletes
@@ -552,7 +568,7 @@ class Resolve(Struct, frozen=True):
     key: str
     action: str
     by: str
-    done: int = 0  # number of documents to which partitions have applied it
+    done: int = 0  # the number of documents to which the partitions have already applied it
 
 
 OperatorRequest: TypeAlias = (

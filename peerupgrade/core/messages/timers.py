@@ -10,7 +10,7 @@ from peerupgrade.core.messages.inputs import TimerFired
 
 @dataclass(slots=True)
 class Timers:
-    """The current token of each timer."""
+    """Sets timers, and recognizes a fired timer that was replaced or cancelled meanwhile."""
 
     _tokens: dict[Timer, int] = field(default_factory=dict)
 
