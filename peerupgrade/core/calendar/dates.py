@@ -30,22 +30,27 @@ def from_toml(value: object) -> object:
 
 
 def check_moment(text: str) -> str:
-    """Return the moment with its time zone; "" stays empty.
+    """Validate a date or time, and return it in normal form with its time zone.
+
+    An empty text stays empty.
 
     Raises:
-        ConfigError: it cannot be parsed.
+        ConfigError: The text cannot be parsed.
     """
     if not text.strip():
         return ""
-    found = _parsed(_MOMENT, text, "2026-12-20 22:00")
-    normal = f"{_normal(found['at'])} {check_zone(found['zone'])}"
+    matched = _parsed(_MOMENT, text, "2026-12-20 22:00")
+    normal = f"{_normal(matched['at'])} {check_zone(matched['zone'])}"
     moment_ms(normal)
     return normal
 
 
 @cache
 def moment_ms(moment: str) -> int:
-    """Convert the result of `check_moment` to Unix time; "" becomes 0."""
+    """Convert a normalized moment, such as "2026-12-20 22:00 UTC", to Unix milliseconds.
+
+    An empty text becomes 0.
+    """
     if not moment:
         return 0
     at, _, zone = moment.rpartition(" ")
@@ -53,17 +58,17 @@ def moment_ms(moment: str) -> int:
 
 
 def parse_period(text: str) -> tuple[str, int, int]:
-    """Parse a period.
+    """Parse a period such as `2026-12-20..2027-01-04`.
 
     Returns:
-        The period with its time zone, its begin and its end in Unix time.
+        The period in normal form with its time zone, and its start and end in Unix milliseconds.
 
     Raises:
-        ConfigError: it cannot be parsed, or ends before it begins.
+        ConfigError: The period cannot be parsed, or ends before it begins.
     """
-    found = _parsed(_PERIOD, text, "2026-12-20..2027-01-04")
-    zone = check_zone(found["zone"])
-    first, last = _normal(found["begin"]), _normal(found["end"])
+    matched = _parsed(_PERIOD, text, "2026-12-20..2027-01-04")
+    zone = check_zone(matched["zone"])
+    first, last = _normal(matched["begin"]), _normal(matched["end"])
     period = f"{first}..{last} {zone}"
     begin, end = _time(first), _time(last)
     if len(last) == _DATE_CHARS:
@@ -75,34 +80,37 @@ def parse_period(text: str) -> tuple[str, int, int]:
 
 
 def _parsed(kind: re.Pattern[str], text: str, example: str) -> re.Match[str]:
-    found = kind.fullmatch(" ".join(text.split()))
-    if found is None:
+    matched = kind.fullmatch(" ".join(text.split()))
+    if matched is None:
         raise ConfigError(
             f"cannot parse {text[:100]!r}",
             hint=f"write it as '{example}', or with a time zone: '{example} Europe/Berlin'",
         )
-    return found
+    return matched
 
 
 def _normal(at: str) -> str:
-    """Return a date as it is, and a time in whole minutes; one with an offset becomes UTC."""
+    """Normalize a date or time: times get whole minutes, and those with an offset become UTC."""
     if len(at) == _DATE_CHARS:
         return at
-    found = _time(at.replace(" ", "T", 1).replace(" ", ""))
-    if found.tzinfo is not None:
-        found = found.astimezone(UTC)
-    return f"{found:%Y-%m-%d %H:%M}"
+    moment = _time(at.replace(" ", "T", 1).replace(" ", ""))
+    if moment.tzinfo is not None:
+        moment = moment.astimezone(UTC)
+    return f"{moment:%Y-%m-%d %H:%M}"
 
 
 def _time(text: str) -> datetime:
-    """Parse a time of this century: others are mistakes, and the clocks of zones end somewhere."""
+    """Parse an ISO date or time, which must be in this century.
+
+    Other years are mistakes, and time zones cannot be computed for all of them.
+    """
     try:
-        found = datetime.fromisoformat(text)
+        moment = datetime.fromisoformat(text)
     except ValueError as error:
         raise ConfigError(f"{text} does not exist ({error})", hint="check the date") from error
-    if not 2000 <= found.year < 2100:
+    if not 2000 <= moment.year < 2100:
         raise ConfigError(f"{text} is not in this century", hint="check the year")
-    return found
+    return moment
 
 
 def _unix_ms(local: datetime, zone: str) -> int:

@@ -30,22 +30,22 @@ _TIME = re.compile(r"(\d\d):(\d\d)")
 
 
 def check_window(text: str) -> str:
-    """Return the window in its normal form.
+    """Validate a maintenance window, such as `mon-fri 22:00-05:00`, and normalize it.
 
     Raises:
-        ConfigError: it cannot be parsed.
+        ConfigError: The window cannot be parsed.
     """
     plain = " ".join(text.split())
     if len(plain) > _CHARS_MAX:
         raise _unreadable(f"{plain[:_CHARS_MAX]}...")
     _spans(plain)
-    found = _parsed(plain)
-    zone = f" {found['zone']}" if found["zone"] else ""
+    matched = _parsed(plain)
+    zone = f" {matched['zone']}" if matched["zone"] else ""
     return f"{plain.removesuffix(zone).lower()}{zone}"
 
 
 class _Span(NamedTuple):
-    """A window on one day: its start since Monday 00:00, and its length."""
+    """A maintenance window on one weekday: its start since Monday 00:00, and its length."""
 
     begins_ms: int
     length_ms: int
@@ -53,7 +53,7 @@ class _Span(NamedTuple):
 
 
 def opens_at_ms(windows: Collection[str], now_ms: int) -> int:
-    """Return when a window opens next; `now_ms` if one is open or there are none."""
+    """Return when the next maintenance window opens; `now_ms` if one is open or none is set."""
 
     def opens_ms(span: _Span) -> int:
         local_ms = to_local(now_ms, span.zone)
@@ -67,7 +67,7 @@ def opens_at_ms(windows: Collection[str], now_ms: int) -> int:
 
 
 def closed_at_ms(windows: Collection[str], now_ms: int) -> int:
-    """Return when the last window closed. Call it only while none is open."""
+    """Return when the last maintenance window closed. Call it only while none is open."""
 
     def closed_ms(span: _Span) -> int:
         local_ms = to_local(now_ms, span.zone)
@@ -78,45 +78,48 @@ def closed_at_ms(windows: Collection[str], now_ms: int) -> int:
 
 
 def first_zone(windows: Collection[str]) -> str:
-    """Return the time zone of the first window, in which times are shown."""
+    """Return the time zone of the first maintenance window, in which times are shown."""
     return next((span.zone for window in windows for span in _spans(window)), "UTC")
 
 
 def with_zones(windows: Collection[str]) -> str:
-    """List windows for people, each with its time zone."""
+    """Join maintenance windows for a message, adding "UTC" to those without a time zone."""
     has_zone = {window: bool(_parsed(window)["zone"]) for window in windows}
     return ", ".join(window if has_zone[window] else f"{window} UTC" for window in windows)
 
 
 def _since(place_ms: int, now_ms: int) -> int:
-    """Return the milliseconds since a given offset in the week last passed."""
+    """Return the milliseconds since a point of the week last passed.
+
+    `place_ms` gives that point as the time since Monday 00:00.
+    """
     return (now_ms - _FIRST_MONDAY_MS - place_ms) % _WEEK_MS
 
 
 def _parsed(window: str) -> re.Match[str]:
-    found = _WINDOW.fullmatch(window)
-    if found is None:
+    matched = _WINDOW.fullmatch(window)
+    if matched is None:
         raise _unreadable(window)
-    return found
+    return matched
 
 
 @cache
 def _spans(window: str) -> tuple[_Span, ...]:
-    """Return the window on each of its days."""
-    found = _parsed(window)
-    begins, ends = (_minutes(window, found[part]) for part in ("begin", "end"))
-    length = (ends - begins - 1) % _DAY_MIN + 1  # equal times: a whole day
-    zone = check_zone(found["zone"])
+    """Parse a maintenance window into one span for each of its weekdays."""
+    matched = _parsed(window)
+    begins, ends = (_minutes(window, matched[part]) for part in ("begin", "end"))
+    length = (ends - begins - 1) % _DAY_MIN + 1  # equal times mean a whole day
+    zone = check_zone(matched["zone"])
     return tuple(
         _Span((day * _DAY_MIN + begins) * _MINUTE_MS, length * _MINUTE_MS, zone)
-        for day in sorted(_days(window, found["days"]))
+        for day in sorted(_days(window, matched["days"]))
     )
 
 
 def _minutes(window: str, text: str) -> int:
-    found = _TIME.fullmatch(text)
-    minutes = int(found[1]) * 60 + int(found[2]) if found else -1
-    if found is None or int(found[2]) > 59 or minutes > _DAY_MIN:
+    matched = _TIME.fullmatch(text)
+    minutes = int(matched[1]) * 60 + int(matched[2]) if matched else -1
+    if matched is None or int(matched[2]) > 59 or minutes > _DAY_MIN:
         raise _unreadable(window)
     return minutes
 

@@ -16,10 +16,10 @@ EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - on the clock of any zone
 
 
 def check_zone(zone: str | None) -> str:
-    """Return the name of a time zone; without one it is UTC.
+    """Validate the name of a time zone and return it; without a name, return "UTC".
 
     Raises:
-        ConfigError: there is no such zone.
+        ConfigError: There is no such zone.
     """
     zone = zone or "UTC"
     try:
@@ -33,12 +33,12 @@ def check_zone(zone: str | None) -> str:
 
 
 def zone_hint(text: str) -> str:
-    """Return a hint about the time zone at the end of a text, if it may not be the one meant.
+    """Warn if a text ends in a time zone that is easily misunderstood; otherwise return "".
 
     `EST` has no summer time, and `Etc/GMT+2` is behind UTC.
 
     Raises:
-        ConfigError: there is no such zone.
+        ConfigError: There is no such zone.
     """
     zone = text.rpartition(" ")[2]
     if not (zone.isupper() or zone.startswith("Etc/")) or len(zone) < 2 or not zone[0].isalpha():
@@ -55,7 +55,7 @@ def zone_hint(text: str) -> str:
 
 
 def to_local(at_ms: int, zone: str) -> int:
-    """Convert Unix time to the clock of a zone."""
+    """Convert Unix milliseconds to milliseconds since 1970 on the local clock of a zone."""
     if zone == "UTC":
         return at_ms
     local = datetime.fromtimestamp(at_ms // 1000, UTC).astimezone(ZoneInfo(zone))
@@ -63,7 +63,10 @@ def to_local(at_ms: int, zone: str) -> int:
 
 
 def from_local(local_ms: int, zone: str) -> int:
-    """Convert back. An hour that exists twice means its first one."""
+    """Convert milliseconds on the local clock of a zone to Unix milliseconds.
+
+    An hour that occurs twice, when daylight saving time ends, means its first occurrence.
+    """
     if zone == "UTC":
         return local_ms
     local = (EPOCH + timedelta(milliseconds=local_ms)).replace(tzinfo=ZoneInfo(zone))
