@@ -16,23 +16,23 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.record import ClusterRecord
 
-_USUAL_S = 1.0  # for the floor of a raise
-_LEVEL = 2  # earlier masters do not understand such a message
+_USUAL_S = 1.0  # how long the members normally need to acknowledge a raise, at most
+_LEVEL = 2  # masters below this protocol level do not understand direct acknowledgements
 
 
 class Announcement(Struct, frozen=True):
-    """The announcement that a member has acknowledged last."""
+    """The start of a raise that this member has last acknowledged, without saving it to disk."""
 
-    revision: int  # of the record
+    revision: int  # the revision of the record that announced the raise
     epoch: int
     at_s: float
 
     def is_of(self, record: ClusterRecord) -> bool:
-        """True if the record was acknowledged."""
+        """True if this acknowledgement was for the given cluster record."""
         return record.revision == self.revision and record.epoch == self.epoch
 
     def is_overdue(self, now_s: float) -> bool:
-        """True if the raise takes longer than usual."""
+        """True if the raise has stalled, so its announcement should be saved after all."""
         return now_s >= self.at_s + _USUAL_S  # mutant: R19c
 
 
@@ -40,7 +40,11 @@ NO_ANNOUNCEMENT = Announcement(0, 0, 0.0)
 
 
 def only_announces_raise(saved: ClusterRecord | None, record: ClusterRecord) -> bool:
-    """True if a newer record differs from the saved one only in the floor of a raise."""
+    """True if a newer cluster record only announces a raise, compared with the saved one.
+
+    Such a record lifts the admission floor, the oldest release that may join, and changes nothing
+    that a member acts on.
+    """
     if saved is None or not record.is_raising or record.level < _LEVEL:
         return False
     return saved == replace(  # mutant: R19d

@@ -14,15 +14,15 @@ from peerupgrade.core.model.versions import Version
 
 
 class NodeConfig(Struct, frozen=True):
-    """Configuration of a node. Without a lease (`lease_s` 0) it operates through any outage."""
+    """The configuration of a node. Without a lease (`lease_s` 0) it operates through any outage."""
 
     id: str
     installed: Version
     lowest: Version
     scheme: str = PEP440.text  # how the node parses versions
-    lowest_level: int = LOWEST_LEVEL  # of the protocol; see `levels`
+    lowest_level: int = LOWEST_LEVEL  # the protocol levels that it speaks; see `levels`
     highest_level: int = HIGHEST_LEVEL
-    release: str = ""  # of peerupgrade
+    release: str = ""  # its release of peerupgrade
     lease_s: float = 0.0
     lease_margin_s: float = 1.0  # the longest guarded operation
     address: str = ""
@@ -41,46 +41,57 @@ class NodeConfig(Struct, frozen=True):
     # Whether a switch changes something that outlives the node, such as a database (R44).
     has_lasting_switches: bool = False
     bootstrap_expect: int = 1
-    partitions: int = 1  # of the shared data of a new cluster
+    partitions: int = 1  # how many partitions the shared data of a new cluster gets
     quarantine_s: float = 5.0
-    store: str = ""  # its place, without secrets, as in the persisted state
+    store: str = ""  # where the store is, without secrets, as in the persisted state
     # Whether no node can have persisted state of this cluster, so a new record needs no quarantine.
     is_new_cluster: bool = False
-    has_own_program: bool = True  # False: an agent, whose program runs beside it
+    has_own_program: bool = True  # False for an agent, whose program runs beside it
     continues: bool = False  # whether an agent has replaced another one in the same process
     # Whether the store is embedded, and was stopped in order before this start.
     is_store_intact: bool = False
     bake_ms: int = 0  # the bake time that it asks for (R50)
-    linger_ms: int = 0  # for which it holds its place for a successor when it leaves (R52)
+    linger_ms: int = 0  # how long it holds its place for a successor when it leaves (R52)
     ephemeral: bool = False  # whether its program serves while it is not confirmed (R53)
     observes: bool = False  # whether it must not cause a raise (R54)
-    joins: bool = True  # False: it only follows the record, for an operator's command
+    joins: bool = True  # False if it only follows the record, for an operator's command
 
     @property
     def store_lease_ms(self) -> int:
-        """The store's lease, longer than the node's by clock drift and a guarded operation (R7)."""
+        """The length of this node's lease in the store; 0 if it has no lease.
+
+        It exceeds the node's own lease by the clock drift and the longest guarded operation, so the
+        node has stopped before it can be excluded (R7).
+        """
         if self.lease_s == 0:
             return 0
         return round((self.lease_s * 1.02 + self.lease_margin_s) * 1000)
 
     @property
     def may_start_unconfirmed(self) -> bool:
-        """True if the node notes on disk that it is a member, to start while the store is down."""
+        """True if the node saves its membership to disk, to start while the store is down."""
         return not (self.has_own_program and self.lease_s)
 
     @property
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
-        """Versions with hooks, by phase, in the form that other members receive."""
-        found = {str(phase): tuple(sorted(its)) for phase, its in self.steps.items() if its}
+        """The versions for which this node has hooks, by phase, as it reports them to the store."""
+        announced = {
+            str(phase): tuple(sorted(versions))
+            for phase, versions in self.steps.items()
+            if versions
+        }
         for phase in HookPhase:
-            if phase.command in self.steps:  # older masters know only the phase, and make way
-                found[str(phase)] = found[phase.command] = (self.installed,)
-        return found
+            # Older masters know only the phase, and hand over for it.
+            if phase.command in self.steps:
+                announced[str(phase)] = announced[phase.command] = (self.installed,)
+        return announced
 
     @property
     def quarantine_ms(self) -> int:
-        """Duration of the store's quarantine: at least one lease (R16).
+        """How long a store that may have lost writes waits for members before it is trusted.
 
-        The program of an ephemeral node goes on after its lease, so waiting for that gains nothing.
+        This quarantine lasts at least one lease, so that members that are cut off have suspended
+        themselves (R16). The program of an ephemeral node goes on after its lease, so waiting for
+        that would gain nothing.
         """
         return max(round(self.quarantine_s * 1000), 0 if self.ephemeral else self.store_lease_ms)

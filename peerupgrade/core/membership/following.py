@@ -65,14 +65,18 @@ _FROM_PEER = "the store has not confirmed it since its start; a peer has told it
 
 
 class Following(Knowledge):
-    """Sends the request that is missing, saves newer records, and switches to their version."""
+    """The part of a node's membership that acts on what the node knows.
+
+    It sends the next request to the store, saves newer cluster records, and switches the program to
+    their acting version.
+    """
 
     __slots__ = ()
 
     # --- the next request -------------------------------------------------------------------------
 
     def request_next(self, now: float) -> list[Effect]:
-        """Send the missing request, if there is one and none is under way."""
+        """Send the next request that keeps the store up to date, unless one is in progress."""
         if self._pending is not None or not self.persisted_state.token or self.disk.blocks_requests:
             return []
         leaves_blindly = self._stop and self.store_failed_s is not None
@@ -85,7 +89,9 @@ class Following(Knowledge):
         if isinstance(request, Wait):
             return [self.timers.set(Timer.RETRY_STORE, now + _POLL_S)]
         if isinstance(request, Leave) and self.persisted_state.confirmed is not None:
-            return []  # until the disk is writable: else its next start could take it for a member
+            # Wait until the disk is writable. Otherwise the next start could take itself for a
+            # member.
+            return []
         if isinstance(request, Stray):
             assert self.view is not None
             self.refusal = Refused(Rule.OTHER_STORE, self.view)
@@ -128,7 +134,10 @@ class Following(Knowledge):
 
     @property
     def _is_draining(self) -> bool:
-        """True while operations may still run that the record on disk no longer allows."""
+        """True while the program may still behave in a way that the saved record has ended.
+
+        That is so during a switch, and until operations of the previous behaviour have ended.
+        """
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
         may_be_on = (None, probation.version if probation is not None else None)
@@ -143,7 +152,7 @@ class Following(Knowledge):
         return self.disk.save(replace(self.disk.newest, turn_progress=progress))
 
     def saved(self, now: float, state: PersistedState) -> list[Effect]:
-        """Continue with a state that is now on disk."""
+        """Continue after a state has reached the disk: apply its record and tell the store."""
         if state != self.disk.wanted:
             return []
         effects: list[Effect] = [*record_events(self.persisted_state.record, state.record)]
@@ -163,13 +172,13 @@ class Following(Knowledge):
         return [Emit(EventName.DISK_FAILED, error, sentence), retry, *self.request_next(now)]
 
     def save_known_record(self) -> list[Effect]:
-        """Save the record that the store has, unless that has been done."""
+        """Save the cluster record last read from the store, if it is verified and newer."""
         view = self.view
         known = view.record if view is not None and view.verified else None
         return self._save_record(known) if known is not None else []
 
     def _save_record(self, record: ClusterRecord) -> list[Effect]:
-        """Save a record if it is newer; it is applied afterwards."""
+        """Save a cluster record to disk if it is newer; it is applied once it is there."""
         if self.saving:
             self.disk.save_later(record)
             return []
@@ -183,25 +192,31 @@ class Following(Knowledge):
                 return [self._acknowledge(record)]
             if not self.announcement.is_overdue(self.now_s):
                 return []
+        # A node must not operate at a version that a crash could make it forget (R11).
         return self.disk.save(state)  # mutant: R11
 
     def _acknowledge(self, record: ClusterRecord) -> Effect:
-        """Tell the master that this member knows the floor of a raise (R19)."""
+        """Tell the master that this member knows of the raise that a record announces (R19)."""
         floor = (record.epoch, record.floor_revision)
         return SendToMaster(FloorAcknowledged(self.config.id, self.incarnation, *floor))
 
     def _with_admission(self, incarnation: int, token: str) -> PersistedState:
-        """Return the newest state with the admission by this store."""
+        """Return the node's newest state, extended by its admission to the configured store."""
         store = self.config.store
         return replace(self.disk.newest, incarnation=incarnation, admitted_token=token, store=store)
 
     def _with_record(self, state: PersistedState, record: ClusterRecord) -> PersistedState:
-        """Return the state with the record, if that is newer and lowers nothing (R10)."""
+        """Return the state to save for a cluster record; unchanged if it may not be applied.
+
+        A record is applied only if it is newer, and does not set the acting version back (R10).
+        """
         if (
             not self.registration.registered
             or self.registration.member_state is not MembershipState.SERVING
         ):
             return state
+        # A record from before the store's last verification may be one that the store has lost
+        # (R24).
         if not record.identity or record.verification != self.registration.confirmed:  # mutant: R24
             return state
         known = state.record
@@ -233,7 +248,7 @@ class Following(Knowledge):
         if self.switch.switching is not None or self.saving:
             return []
         if self.registration.admit_again and self.operating is None:  # mutant: R20f
-            return []  # R20: it must be admitted first
+            return []  # the store must admit it again first (R20)
         reason = incompatibility(self.config, record)
         if reason:
             return self._suspend(NodeState.SUSPENDED, reason)
@@ -245,11 +260,15 @@ class Following(Knowledge):
 
     @property
     def _is_told_before_verification(self) -> bool:
-        """True if a peer has told the version while the store may wait a whole lease (R53)."""
+        """True if another node has supplied the acting version, and the store is unverified.
+
+        The store may stay unverified for a whole lease, which an ephemeral node does not wait for
+        (R53).
+        """
         return self.peer_record is not None and self.view is not None and not self.view.verified
 
     def _prepare_unconfirmed(self) -> list[Effect]:
-        """Run the callbacks for the last known version, if the program may run unconfirmed."""
+        """Tell the program the last known version, if it may run before the store answers."""
         record, last = self.persisted_state.record or self.peer_record, self.switch.last
         is_waiting = self.store_failed_s is not None or self._is_told_before_verification
         if not is_waiting or self.switch.switching is not None:
@@ -297,7 +316,7 @@ class Following(Knowledge):
         return [retry, Emit(EventName.CALLBACK_FAILED, error, sentence), *self.request_next(now)]
 
     def retry_switch(self, now: float) -> list[Effect]:
-        """Repeat a failed save or switch."""
+        """Try again to save the node's state or to switch the program, after a failure."""
         if self.disk.wanted is not None:
             return [Persist(self.disk.wanted)]
         return self._prepare_unconfirmed() + self._adopt_acting_version() + self.request_next(now)
@@ -307,14 +326,14 @@ class Following(Knowledge):
         return self.request_next(now) if self.switch.end_drain(attempt) else []
 
     def still_running(self, now: float, attempt: int, operation: str) -> list[Effect]:
-        """Report the operation that keeps this node from confirming the new version."""
+        """Tell the store which long-running operation delays this node's switch of versions."""
         if attempt != self.switch.attempt or not self.switch.draining:
             return []
         self.switch.running = SwitchFailure(SwitchObstacle.RUNNING_OPERATION, operation).text
         return self.request_next(now)
 
     def contracted_early(self, now: float, revision: str) -> list[Effect]:
-        """Report that a database lacks what the acting version needs."""
+        """Report a schema change that has removed what the acting version needs; "" ends that."""
         failure = SwitchFailure(SwitchObstacle.EARLY_CONTRACTION, revision)
         self.contracted = failure.text if revision else ""
         return self.request_next(now)

@@ -45,14 +45,14 @@ class Probing(FormerDataclass, frozen=True):
     """Settings of the health probes.
 
     Attributes:
-        interval_s: seconds from one answer to the next probe.
-        timeout_s: seconds after which an unanswered probe has failed.
-        failures: consecutive failures that make the program unhealthy.
-        successes: consecutive successes that make it healthy.
-        wait_s: seconds that the program may take to become healthy after a node upgrade.
-        window: number of latest answers to which the ratio applies.
-        ratio: required share of successes among them, from 0 to 1.
-        required: whether an unhealthy program holds the acting version.
+        interval_s: Seconds from one answer to the next probe.
+        timeout_s: Seconds after which an unanswered probe has failed.
+        failures: Consecutive failures that make the program unhealthy.
+        successes: Consecutive successes that make it healthy.
+        wait_s: The seconds that the program may take to become healthy after a node upgrade.
+        window: The number of latest answers to which the ratio applies.
+        ratio: The required share of successes among them, from 0 to 1.
+        required: Whether an unhealthy program holds the acting version.
     """
 
     interval_s: float = 5.0
@@ -66,16 +66,18 @@ class Probing(FormerDataclass, frozen=True):
 
     @property
     def failures_tolerated(self) -> int:
-        """Failures within the window that a healthy program may have."""
+        """The number of failures among the latest probes that a healthy program may have."""
         return floor(self.window * (1 - self.ratio) + 1e-9)
 
 
 class Supervision(Struct, frozen=True):
-    """Settings for a program that the agent runs, or for an application under a framework.
+    """The settings for judging a program's health by how long it has been running.
+
+    They apply to a program that the agent runs, and to an application under a framework.
 
     Attributes:
-        healthy_after_s: seconds that it must run to count as healthy.
-        wait_s: as for `Probing`.
+        healthy_after_s: The seconds that the program must run to count as healthy.
+        wait_s: The seconds that it may take to become healthy after a node upgrade.
     """
 
     healthy_after_s: float = 10.0
@@ -84,13 +86,13 @@ class Supervision(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Prober:
-    """Tracks the health of the program; without `probing` and `supervision` it does nothing."""
+    """Tracks the health of the program from its probes, its uptime and its checks."""
 
     probing: Probing | None
     membership: Membership
     timers: Timers
     supervision: Supervision | None = None
-    exits: int = 0  # since its last intended start
+    exits: int = 0  # unexpected exits since the program's last intended start
     restarts: int = 0  # since the agent was started
     _call: int = 0
     _failures: int = 0  # consecutive ones
@@ -98,13 +100,13 @@ class Prober:
     _answers: tuple[bool, ...] = ()  # the latest ones, since the first success
     _probe_state: HealthState = HealthState.UNKNOWN
     _probe_note: str = ""
-    _probe_error: str = ""  # of the last failed probe
-    _runs_since_s: float | None = None  # None: it is not running
+    _probe_error: str = ""  # the error of the last failed probe
+    _runs_since_s: float | None = None  # None while the program is not running
     _exited_after_s: float = 0.0  # how long it ran before the last unexpected exit
     _has_answered: bool = False  # whether a probe has succeeded since the program was started
     _last_exit: str = ""
     _reported_s: float = 0.0
-    _judged: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # by checks
+    _judged: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # the result of the checks
 
     @property
     def wait_s(self) -> float | None:
@@ -115,7 +117,7 @@ class Prober:
         return max(sources, default=None)
 
     def reset(self) -> list[Effect]:
-        """Forget earlier results, because the program was replaced."""
+        """Forget the results of earlier health probes, because the program was replaced."""
         if self.probing is None and self.supervision is None:
             return []
         self._failures = self._successes = self.exits = 0
@@ -135,7 +137,7 @@ class Prober:
     # --- probes -----------------------------------------------------------------------------------
 
     def send_probe(self) -> list[Effect]:
-        """Probe the program."""
+        """Ask for the next health probe of the program."""
         self._call += 1
         return [RunProbes(self._call)]
 
@@ -153,7 +155,7 @@ class Prober:
         return [self.timers.set(Timer.HEALTH, now + probing.interval_s), *self._report_change(now)]
 
     def _add_answer(self, probing: Probing, *, passed: bool) -> None:
-        """Add an answer to the window.
+        """Add the result of a probe to the sliding window that detects a flapping program.
 
         An outage counts as one failure, and failures during the start do not count.
         """
@@ -184,7 +186,7 @@ class Prober:
         """Record that the program was started, exited unexpectedly, was stopped or restarted."""
         if state is ProgramState.RESTARTED:
             if not self._has_answered or self.membership.operating is None:
-                return []  # by its own upgrade
+                return []  # its own upgrade has restarted it
             self.restarts += 1
             return self._report_change(now)
         began_s, self._runs_since_s = self._runs_since_s, None
@@ -216,7 +218,7 @@ class Prober:
 
     @property
     def _healthy_at_s(self) -> float:
-        """When the program will have run long enough; infinity if it is not running."""
+        """When the program will have run long enough to be healthy; infinity if it is down."""
         if self._runs_since_s is None or self.supervision is None:
             return inf
         exited_soon = self.exits > 0 and self._exited_after_s < STEADY_S
@@ -241,7 +243,7 @@ class Prober:
     # --- checks -----------------------------------------------------------------------------------
 
     def judged(self, now: float, state: HealthState, note: str) -> list[Effect]:
-        """Record the result of the checks after an upgrade."""
+        """Record the health that the checks of a rollout have found after this node's upgrade."""
         self._judged = (state, note)
         if self.membership.health is None:  # nothing else tells whether the program is healthy
             self.membership.health = Health(HealthState.HEALTHY)
@@ -250,19 +252,20 @@ class Prober:
     # --- combined ---------------------------------------------------------------------------------
 
     def newest_note(self, now: float) -> str:
-        """Return why the program is not healthy, even if that has not been reported yet."""
+        """Return why the program is not healthy, even if the store has not been told yet."""
         return self._current_health(now).note
 
     def _current_health(self, now: float) -> Health:
-        """Return the worst result of all sources."""
-        found = [self._program_health(now), self._judged]
+        """Return the program's health: the worst result of its uptime, probes and checks."""
+        results = [self._program_health(now), self._judged]
         if self.probing is not None:
-            found.append((self._probe_state, self._probe_note))
-        state, note = max(found, key=lambda source: WORSE[source[0]])
+            results.append((self._probe_state, self._probe_note))
+        state, note = max(results, key=lambda source: WORSE[source[0]])
         note = " ".join(note.split())[:_NOTE_CHARS_MAX]
         required = self.supervision is not None or self.probing is None or self.probing.required
         required |= self._judged[0] is not HealthState.HEALTHY
-        required |= self.membership.config.bake_ms > 0  # R50
+        # A bake time counts only while the program is healthy (R50).
+        required |= self.membership.config.bake_ms > 0
         return Health(state, note, required, self.restarts)
 
     def _report_change(self, now: float) -> list[Effect]:
@@ -277,10 +280,10 @@ class Prober:
         return [*effects, *self.membership.request_next(now)]
 
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
-        """True if a change within the same state is worth a report now."""
+        """True if a new note or restart count should be reported, although the state is equal."""
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:
-            return health.restarts != known.restarts  # R29: a slot may wait for it
+            return health.restarts != known.restarts  # a slot may be waiting for this restart (R29)
         return not same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
 
 

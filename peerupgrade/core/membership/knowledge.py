@@ -58,7 +58,10 @@ class NodeState(StrEnum):
 
 @dataclass(slots=True)
 class Knowledge:
-    """The state of a membership. Other machines may read its public attributes, not write them."""
+    """What a node knows about its own membership.
+
+    The other parts of the node may read its public attributes, but not write them.
+    """
 
     config: NodeConfig
     disk: Persistence
@@ -66,28 +69,28 @@ class Knowledge:
     timers: Timers
     state: NodeState = NodeState.STARTING
     reason: str = "it has not been admitted yet"
-    rule: str = ""  # by which the store does not let it operate
+    rule: str = ""  # the rule by which the store keeps the node from operating
     refusal: Refused | None = None
     view: View | None = None
-    failure: str = ""  # of a callback or of the disk
+    failure: str = ""  # the error of a callback or of the disk
     contracted: str = ""  # the revision that has removed something from a database too early
-    health: Health | None = None  # of this node's program; None: it is not monitored
-    preparation: TurnProgress | None = None  # the latest of this start, for a rollout
+    health: Health | None = None  # None if this node's program is not monitored
+    preparation: TurnProgress | None = None  # its latest prepare step since it started
     epoch_seen: int = 0  # the highest epoch that this node knows
     store_failure: str = ""  # why the last request failed
     store_failed_s: float | None = None  # since when requests have failed
-    now_s: float = 0.0  # of the input being handled
+    now_s: float = 0.0  # the time of the input that is being handled
     state_since_s: float = 0.0
     lease: Lease = field(init=False)
     switch: OperatingState = field(default_factory=OperatingState)
     registration: Registration = field(default_factory=Registration)
     announcement: Announcement = NO_ANNOUNCEMENT
-    peer_record: ClusterRecord | None = None  # from a peer, before an ephemeral node was admitted
+    peer_record: ClusterRecord | None = None  # from a peer, while an ephemeral node is not admitted
     _stale: bool = True  # whether `view` must be read again
     _calls: int = 0
     _pending: Request | None = None
     _retries: int = 0
-    _stop: bool | None = None  # while stopping: whether to leave the cluster
+    _stop: bool | None = None  # whether to leave the cluster; None unless the node is stopping
 
     def __post_init__(self) -> None:
         self.lease = Lease(self.config.lease_s, self.timers)
@@ -104,7 +107,7 @@ class Knowledge:
 
     @property
     def provisional(self) -> Version | None:
-        """The version whose provisional behaviour is on as well, during a probation."""
+        """The next version, while its behaviour is on for a trial period; otherwise None."""
         return self.switch.provisional
 
     @property
@@ -114,12 +117,12 @@ class Knowledge:
 
     @property
     def member_state(self) -> MembershipState:
-        """The membership state by the store's last reply and this node's own decisions."""
+        """Whether this node serves, is on standby or is away, by its own latest knowledge."""
         return self.registration.member_state
 
     @property
     def saving(self) -> bool:
-        """True while state is being written to disk."""
+        """True while the node's state is being written to disk."""
         return self.disk.wanted is not None
 
     @property
@@ -130,7 +133,7 @@ class Knowledge:
 
     @property
     def is_out_of_service(self) -> bool:
-        """True once the node does not operate and the store has recorded that (R26)."""
+        """True once the node has stopped serving, and the store has marked it as away (R26)."""
         reported = self.registration.reported.membership is MembershipState.AWAY
         return (
             reported
@@ -148,15 +151,15 @@ class Knowledge:
 
     @property
     def is_unconfirmed(self) -> bool:
-        """True while the program runs beside a node that no store has confirmed since its start."""
+        """True while the program runs although no store has confirmed this start of its node."""
         return self.switch.last is not None and self._may_run_unconfirmed
 
     @property
     def is_program_kept(self) -> bool:
-        """True while the program may go on during the node's upgrade (R42).
+        """True while the program may keep running during the upgrade of its node (R42).
 
-        No raise passes a member that is away, but one may have begun before. A task, such as a
-        reboot, needs the program to have ended.
+        It must still behave as the acting version. No raise begins while a member is away, but one
+        may have begun before. A task, such as a reboot, needs the program to have ended.
         """
         progress, known = self.disk.newest.turn_progress, self.persisted_state.record
         is_told = self.switch.switching is None and not self.switch.failures
@@ -167,20 +170,27 @@ class Knowledge:
         newest = self.newest_record
         if known is None or newest is None:
             return False
-        if self.switch.has_operated:  # the raise that the program was told of
+        if self.switch.has_operated:  # compare with the raise that the program was last told of
             return newest.raised_revision == self.switch.raised_revision  # mutant: R42
-        return known.acting == newest.acting  # an earlier agent has told it, and this one checks
+        return known.acting == newest.acting  # an earlier agent has told the program its version
 
     @property
     def is_patient(self) -> bool:
-        """True if the node waits for its store however long that takes, because a program runs."""
+        """True if the node keeps waiting for an unreachable store instead of failing its start.
+
+        It does so once it has started, and whenever its program may be running already.
+        """
         starting = self.state is NodeState.STARTING
         may_serve = self.config.ephemeral and self.store_failed_s is not None
         return not starting or self.config.continues or may_serve or self._may_run_unconfirmed
 
     @property
     def _confirmed_release(self) -> Version | None:
-        """The installed version to persist as that of a member; None: the store must decide."""
+        """The version with which the store last confirmed this node, for saving to disk.
+
+        After a restart with that version, the program may run at once. With None, it must wait for
+        admission.
+        """
         known, registration = self.disk.newest.confirmed, self.registration
         if self.state is NodeState.STARTING or not self.config.may_start_unconfirmed:
             return known
@@ -193,22 +203,25 @@ class Knowledge:
 
     @property
     def incarnation(self) -> int:
-        """The incarnation on disk."""
+        """The number of this node's registration in the store, as saved on its disk."""
         return self.persisted_state.incarnation
 
     @property
     def newest_incarnation(self) -> int:
-        """The newest incarnation, possibly not on disk yet. Other nodes know this start by it."""
+        """The number of this node's latest registration, which may not be on disk yet.
+
+        Other nodes know this start by that number.
+        """
         return self.disk.newest.incarnation
 
     @property
     def record(self) -> ClusterRecord | None:
-        """The record on disk, or else the one read from the store."""
+        """The cluster record on the node's disk, or else the one that it read from the store."""
         return self.persisted_state.record or (self.view.record if self.view else None)
 
     @property
     def newest_record(self) -> ClusterRecord | None:
-        """The newest known record, including one that this node may not apply."""
+        """The newest cluster record that the node knows, even if it may not apply it."""
         known, view = self.record, self.view
         if view is None or view.record is None or not view.verified or known is None:
             return known
@@ -216,9 +229,10 @@ class Knowledge:
 
     @property
     def record_for_gossip(self) -> ClusterRecord | None:
-        """The record with which gossip compares those of others; None: it can bring none yet.
+        """The cluster record that this node compares with those of other nodes by gossip.
 
-        A member that does not serve saves no record, but its operators want to see the newest.
+        It is None while the node could not accept a record from them. A member that does not serve
+        saves no record, but its operators still want to see the newest one.
         """
         if self.registration.member_state is MembershipState.SERVING:
             return self.persisted_state.record
@@ -227,7 +241,11 @@ class Knowledge:
 
     @property
     def origin(self) -> Origin | None:
-        """The origin of this node's writes to shared data (R8); None while it may not write."""
+        """The membership and acting version that this node's writes to shared data carry.
+
+        The store refuses a write if either is outdated (R8). It is None while the node may not
+        write.
+        """
         record, operating = self.persisted_state.record, self.operating
         if not self.registration.registered or operating is None or record is None:
             return None
@@ -241,7 +259,10 @@ class Knowledge:
         )
 
     def accepts_record(self, record: ClusterRecord) -> bool:
-        """True if the record belongs to the store that admitted this node (R24)."""
+        """True if a cluster record comes from the store that has confirmed this node (R24).
+
+        Both the cluster and the store's last verification must be the same.
+        """
         known = self.record
         return (
             bool(record.identity)

@@ -11,12 +11,15 @@ from dataclasses import dataclass
 from peerupgrade.core.messages.effects import Effect, Timer
 from peerupgrade.core.messages.timers import Timers
 
-_RETURN_S = 3.0  # for a new connection, an admission and the callbacks
+_RETURN_S = 3.0  # enough for a new connection, an admission and the callbacks
 
 
 @dataclass(slots=True)
 class Lease:
-    """The node's side of its lease; a duration of 0 means that it needs none."""
+    """A node's lease on its membership: it must stop operating unless it renews in time.
+
+    A duration of 0 means that the node has no lease.
+    """
 
     duration_s: float
     timers: Timers
@@ -24,19 +27,19 @@ class Lease:
     returns_until_s: float = 0.0  # operations wait for the next admission until then
 
     def renew(self, asked_s: float) -> None:
-        """Extend the lease; the confirmation was requested at `asked_s`."""
+        """Extend the lease, counting from `asked_s`, when the confirmed request was sent."""
         self.deadline_s = asked_s + self.duration_s
 
     def expect_return(self, now: float) -> None:
-        """Note that the node is not confirmed, but has no reason to doubt its store."""
+        """Let operations wait a few seconds, because the node should be admitted in a moment."""
         self.returns_until_s = now + _RETURN_S
 
     def has_lapsed(self, now: float) -> bool:
-        """True once the node must be suspended."""
+        """True once the lease has run out, so that the node must suspend itself."""
         return bool(self.duration_s) and now >= self.deadline_s
 
     def set_timers(self, now: float) -> list[Effect]:
-        """Set the timers for the next renewal and for the deadline."""
+        """Set the timers for the next renewal of the lease and for its expiry."""
         if not self.duration_s:
             return []
         renew_s = max(now, self.deadline_s - self.duration_s * 2 / 3)

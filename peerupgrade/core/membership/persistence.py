@@ -25,7 +25,7 @@ EARLIER_TOKENS = 8
 
 @dataclass(slots=True)
 class Persistence:
-    """The state on disk, and the state that is being saved."""
+    """Tracks a node's state on disk, and the newer state that is being written."""
 
     saved: PersistedState
     rng: Rng
@@ -36,12 +36,12 @@ class Persistence:
 
     @property
     def newest(self) -> PersistedState:
-        """The state that is being saved, or else the one on disk."""
+        """The node's state that is being saved, or else the one on disk."""
         return self.wanted or self.saved
 
     @property
     def blocks_requests(self) -> bool:
-        """True while nothing may be requested from the store.
+        """True while the node must not send requests, because its state is not yet on disk.
 
         A member whose disk is full may still send reports. A new start may not, because it is
         admitted only with a token that is on disk.
@@ -58,17 +58,17 @@ class Persistence:
         return [Persist(state)]
 
     def save_later(self, record: ClusterRecord) -> None:
-        """Keep a record for the next save, if it is the newest."""
+        """Keep a cluster record that arrived during a save for the next one, if it is newest."""
         if is_newer(record, self.next_record):
             self.next_record = record
 
     def take_next_record(self) -> ClusterRecord | None:
-        """Return and forget the record that arrived during the last save."""
+        """Return and forget the cluster record that arrived while the last save was running."""
         record, self.next_record = self.next_record, None
         return record
 
     def finish(self) -> None:
-        """Mark the state that was being saved as saved."""
+        """Note that the pending write has reached the disk."""
         assert self.wanted is not None
         self.saved, self.wanted, self.failures = self.wanted, None, 0
 
@@ -80,21 +80,25 @@ class Persistence:
         return self.timers.set(Timer.RETRY_SWITCH, now + wait_s)
 
     def begin_new_start(self, confirmed: Version | None = None) -> list[Effect]:
-        """Draw the token for a new admission and save it; `confirmed`: see `PersistedState`."""
+        """Draw and save a new random token, so that the store admits the node as a new start.
+
+        `confirmed` is the release with which the program may run before that admission, if any.
+        """
         token = f"{self.rng.getrandbits(128):032x}"
         state = self.newest
         earlier = _with_earlier(state, state.admitted_token)
         return self.save(replace(state, token=token, earlier_tokens=earlier, confirmed=confirmed))
 
     def forget_record(self) -> list[Effect]:
-        """Begin a new start as a node that has never known a cluster."""
+        """Drop the saved cluster record, and start over as a node that has never joined."""
         self.wanted, self.next_record = replace(self.newest, record=None), None
         return self.begin_new_start()
 
     def adopt_token(self, token: str) -> list[Effect]:
-        """Save the token of an admission that was granted after its process had ended.
+        """Save an earlier token of this node, after the store has admitted it belatedly.
 
-        The store has registered that process, so its token now proves the ownership of the name.
+        The store has registered that earlier start, so its token now proves that the node owns its
+        name.
         """
         state = self.newest
         return self.save(
@@ -103,6 +107,9 @@ class Persistence:
 
 
 def _with_earlier(state: PersistedState, token: str) -> tuple[str, ...]:
-    """Keep several tokens, because a failover can restore a store that knows only an older one."""
+    """Return the tokens of earlier admissions to keep, with `token` as the newest.
+
+    Several are kept, because a failover can restore a store that knows only an older one.
+    """
     older = [earlier for earlier in state.earlier_tokens if earlier != token]
     return tuple(filter(None, (token, *older)))[:EARLIER_TOKENS]

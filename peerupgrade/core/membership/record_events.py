@@ -11,7 +11,7 @@ from peerupgrade.wording.sentences import explained
 
 
 def record_events(before: ClusterRecord | None, after: ClusterRecord | None) -> list[Emit]:
-    """Return the events between two records that a node has applied in succession."""
+    """Return the events for the log that describe the change between two cluster records."""
     if after is None or before is None or after.order <= before.order:
         return []
     return [*_before_the_switch(before, after), *_from_the_switch_on(before, after)]

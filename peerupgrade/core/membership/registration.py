@@ -44,15 +44,15 @@ class NodeFacts(Struct, frozen=True):
     """The state of the node that the store should know.
 
     Attributes:
-        saved: the state on disk.
-        operating: the version that the node operates at.
-        draining: whether operations of the previous version or behaviour are still running.
-        failure: of a callback or of the disk.
-        health: of the program; None: it is not monitored.
-        preparation: the latest of this start, for a rollout.
-        epoch: the highest epoch that the node knows.
-        switch: since when it has its record on disk, and operates at the version.
-        now_s: the node's clock.
+        saved: The state on disk.
+        operating: The version that the node operates at.
+        draining: Whether operations of the previous version or behaviour are still running.
+        failure: Why the node cannot confirm the acting version, such as an error of a callback.
+        health: The health of the program; None if it is not monitored.
+        preparation: The latest prepare step since the node started.
+        epoch: The highest epoch that the node knows.
+        switch: The state and the times of its latest switch to a version.
+        now_s: The time on the node's clock.
     """
 
     config: NodeConfig
@@ -68,26 +68,28 @@ class NodeFacts(Struct, frozen=True):
 
 
 class Wait(Struct, frozen=True):
-    """Nothing can be requested now: check again later."""
+    """The answer that a node has no request for the store now, and should check again later."""
 
 
 class Stray(Struct, frozen=True):
-    """Nothing may be requested: the cluster of this node is in another store."""
+    """The answer that a node must send no request, because its cluster is in another store."""
 
 
 @dataclass(slots=True)
 class Registration:
-    """What the node knows about its registration.
+    """What a node knows about its registration in the store.
 
     Attributes:
-        registered: whether the store has this process as a member.
-        member_state: its membership state, by the last reply and the node's own decisions.
-        admit_again: whether the node must be admitted again, for example with other versions.
-        attached_in: id of the quarantine in which the node has attached.
-        confirmed: id of the verification under which the registration was confirmed.
-        refused_at: the record under which a request was refused; it is not repeated for that one.
-        reported: the state that the store has confirmed.
-        renew: whether to send a report even if nothing has changed.
+        registered: Whether the store has this process as a member.
+        member_state: Its membership state, by the last reply and the node's own decisions.
+        admit_again: Whether the node must be admitted again, for example with other versions.
+        attached_in: The id of the last quarantine in which the node has sent the store its saved
+            state.
+        confirmed: The id of the store's verification under which the registration was confirmed.
+        refused_at: The cluster record under which a request was refused. The request is not
+            repeated until the record changes.
+        reported: The state that the store has confirmed.
+        renew: Whether to send a report even if nothing has changed.
     """
 
     registered: bool = False
@@ -100,15 +102,18 @@ class Registration:
     renew: bool = False
 
     def end(self) -> None:
-        """Note that the node is no longer registered. It will attach or request admission again."""
+        """Note that the node is no longer registered, so that it will ask to join again."""
         self.registered, self.attached_in, self.refused_at = False, 0, NO_MARK
 
     def request_admission(self) -> None:
-        """Have the node admitted again, even if a request was refused before."""
+        """Make the node ask for admission again, even if a request was refused before."""
         self.admit_again, self.refused_at = True, NO_MARK
 
     def withdraw_admission(self) -> None:
-        """Have the node report again that it is away, because a late request may admit it."""
+        """Cancel the node's return to service, and make it report again that it is away.
+
+        The report is needed because a request for admission may still be on its way.
+        """
         self.admit_again = False
         if self.member_state is MembershipState.AWAY:
             self.reported = replace(self.reported, membership=MembershipState.SERVING)
@@ -124,15 +129,11 @@ class Registration:
         *,
         in_upgrade: bool,
     ) -> bool:
-        """Record an admission; return True if it is a new registration.
+        """Note that the store has admitted the node; return True for a new registration.
 
-        Args:
-            request: for admission.
-            reply: of the store.
-            config: the node's current configuration.
-            incarnation: on the node's disk.
-            in_upgrade: whether the node is out of service for its upgrade. It finishes that before
-                it serves (R26).
+        `config` is the node's current configuration, and `incarnation` is the one on its disk. With
+        `in_upgrade`, the node is out of service for its upgrade, and finishes that before it serves
+        (R26).
         """
         record = reply.view.record
         assert record is not None
@@ -151,7 +152,7 @@ class Registration:
         return is_new
 
     def attached(self, member: Member, view: View) -> bool:
-        """Record that the node has attached; return False if the store had lost nothing."""
+        """Note that the store got the node's saved state; return False if it had lost nothing."""
         self.attached_in = self.confirmed = view.verification
         if view.verified:
             self.confirmed = -1  # the next report or admission confirms the registration
@@ -161,13 +162,16 @@ class Registration:
         return True
 
     def report_accepted(self, report: Report, view: View) -> None:
-        """Record the state that the store has confirmed."""
+        """Remember what the node has reported, now that the store has accepted the report."""
         self.reported = Reported.of(report)
         if view.record is not None:
             self.confirmed = view.record.verification
 
     def refused(self, request: Request, view: View, config: NodeConfig) -> None:
-        """Do not repeat a refused request, unless other versions were installed since (R32)."""
+        """Note a refusal, so that the request is not repeated under the same cluster record.
+
+        An admission is repeated if the node's versions or details have changed meanwhile (R32).
+        """
         self.refused_at = record_mark(view)
         if isinstance(request, Admit):
             self.admit_again = _is_outdated(request, config)
@@ -179,18 +183,15 @@ class Registration:
     def next_request(
         self, facts: NodeFacts, view: View, number: int, rng: Rng
     ) -> Request | Wait | Stray | None:
-        """Return the request that is missing, if any.
+        """Return the request that the store needs next from this node; None if it is up to date.
 
-        Args:
-            facts: about the node.
-            view: the current record in the store.
-            number: of the request.
-            rng: for the generation of a new record.
+        `view` is the store's latest reply, and `number` is the sequence number for the request.
+        `rng` draws the id of a new cluster.
         """
         record, saved = view.record, facts.saved.record
         is_here = record is not None and saved is not None and record.generation == saved.generation
         if saved is not None and not is_here and facts.saved.store not in ("", facts.config.store):
-            return Stray()  # this store has lost nothing
+            return Stray()  # this store has lost nothing; it never had the cluster
         if record is None:
             return _init(facts.config, rng) if saved is None else self._attach(facts, number)
         foreign = saved is not None and saved.generation != record.generation
@@ -210,7 +211,7 @@ class Registration:
     def last_request(
         self, facts: NodeFacts, generation: str, number: int, *, leave: bool
     ) -> Leave | Report | None:
-        """Return the request with which a node that stops leaves, or goes out of service."""
+        """Return the final request of a stopping node: to leave, or to be marked as away."""
         if not self.registered:
             return None
         incarnation = facts.saved.incarnation
@@ -220,7 +221,7 @@ class Registration:
         return make_report(facts.config, incarnation, generation, away, number)
 
     def _has_attached(self, view: View) -> bool:
-        """True if attaching again would not help."""
+        """True if sending the node's saved state to this store again would not help."""
         attached = self.attached_in == view.verification != 0
         lost = view.verified  # the store claims to be complete, but knows less than this node
         return (attached and not lost and not self.renew) or record_mark(view) == self.refused_at
@@ -235,7 +236,7 @@ class Registration:
         return Attach(self._member(facts, number), saved, quarantine_ms, config.scheme)
 
     def _member(self, facts: NodeFacts, number: int) -> Member:
-        """Return this node as a member: operating, or on standby."""
+        """Describe this node as a member, for a store that may have lost its registration."""
         serves = self.registered and self.member_state is not MembershipState.STANDBY
         operates = serves and facts.operating is not None and not facts.draining
         saved = facts.saved.record
@@ -261,7 +262,10 @@ class Registration:
         return make_report(facts.config, facts.saved.incarnation, record.generation, due, number)
 
     def _due_report(self, facts: NodeFacts, record: ClusterRecord) -> Reported:
-        """Return what the store should know; it equals the last report if nothing has changed."""
+        """Return the state that the store should have of this node now.
+
+        It equals the last report if nothing has changed.
+        """
         reported, saved = self.reported, facts.saved.record
         due = Reported(  # mutant: R31a
             self.member_state,
@@ -279,6 +283,7 @@ class Registration:
         if saved is None:
             return due
         switched = facts.operating is not None and facts.operating == saved.acting
+        # A version is confirmed only when the operations of the previous one have ended (R15).
         settled = switched and not facts.draining  # mutant: R15
         if settled and reported.operating_revision < record.raised_revision:
             due = replace(
@@ -306,7 +311,7 @@ def _init(config: NodeConfig, rng: Rng) -> Init:
 
 
 def record_mark(view: View) -> RecordMark:
-    """Identify the state of a record on one server process."""
+    """Return a value that changes whenever the cluster record or its server process does."""
     if view.record is None:
         return NO_MARK
     return (view.record.generation, *view.record.order, view.identity)  # mutant: R25s

@@ -1,4 +1,4 @@
-"""What a node tells the store about itself: when it is admitted, attaches or reports."""
+"""Builds the requests in which a node tells the store about itself."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class Reported(Struct, frozen=True):
-    """The state that the store has confirmed."""
+    """The state of a member that its reports carry, as due or as confirmed by the store."""
 
     membership: MembershipState
     installed: Version | None = None
@@ -40,7 +40,7 @@ class Reported(Struct, frozen=True):
 
     @classmethod
     def of(cls, row: Member | Report) -> Reported:
-        """Take the state from an attached member or from a report."""
+        """Extract the reported state from a member or from a report."""
         return cls(
             row.membership,
             row.installed,
@@ -59,10 +59,11 @@ class Reported(Struct, frozen=True):
 def acknowledged_revision(
     reported: Reported, record: ClusterRecord, saved: PersistedState, *, draining: bool
 ) -> int:
-    """Return the newest revision to acknowledge.
+    """Return the revision of the cluster record that this node should acknowledge.
 
-    That is the one of the floor (R19), of the level (R36), of a repartition (R39), or of the end of
-    a probation, whose operations must have ended, too (R37).
+    The master waits for acknowledgements of four changes: a higher admission floor (R19), a higher
+    protocol level (R36), a repartition (R39), and the withdrawal of a probation, whose operations
+    must have ended, too (R37). The node acknowledges the newest of them once it is on disk.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
@@ -78,7 +79,11 @@ def acknowledged_revision(
 def reported_health(
     config: NodeConfig, health: Health | None, record: ClusterRecord | None
 ) -> Health | None:
-    """Return the health to report, which holds the acting version for older masters (R50)."""
+    """Return the program's health as the node reports it to the store.
+
+    Masters below protocol level 4 ignore the bake time. To hold them back, a healthy program with a
+    newer release is reported as not ready (R50).
+    """
     if not config.bake_ms or record is None or record.level >= levels.BAKE_TIME:
         return health
     if record.floor is None or config.installed <= record.floor or not is_healthy(health):
@@ -91,7 +96,7 @@ def reported_health(
 def make_report(
     config: NodeConfig, incarnation: int, generation: str, due: Reported, number: int
 ) -> Report:
-    """Create a report; `number` grows with each request."""
+    """Build the request that reports a member's state; `number` grows with each request."""
     return Report(
         id=config.id,
         incarnation=incarnation,
@@ -112,7 +117,7 @@ def make_report(
 
 
 def _announced(config: NodeConfig) -> dict[str, Any]:
-    """Return the fields of a registration that only the configuration determines."""
+    """Return the fields of a member's registration that come from its configuration."""
     return {
         "id": config.id,
         "installed": config.installed,
@@ -136,7 +141,7 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
 def make_admission(
     config: NodeConfig, saved: PersistedState, number: int, health: Health | None
 ) -> Admit:
-    """Create a request for admission."""
+    """Build the request with which a node asks to join the cluster."""
     return Admit(
         **_announced(config),
         token=saved.token,
@@ -156,7 +161,10 @@ def make_member(
     member_state: MembershipState,
     due: Reported,
 ) -> Member:
-    """Create the member for a store that may have lost it; `due` says what it operates at."""
+    """Build the entry of this node for a store that may have lost it.
+
+    `due` supplies the operating version, the health and the progress.
+    """
     return Member(
         **_announced(config),
         incarnation=saved.incarnation,

@@ -21,7 +21,7 @@ from peerupgrade.core.membership.switching import incompatibility
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Behaviour, Version
 
-# Of an operation that began before its node knew the acting version.
+# The behaviour of an operation that began before its node knew the acting version.
 UNKNOWN = Behaviour(Version("", ""))
 
 _UNCONFIRMED_STATES = (NodeState.STARTING, NodeState.STANDBY, NodeState.SUSPENDED)
@@ -30,7 +30,7 @@ _HARMLESS_RULES = ("", Rule.FORMING, Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
 
 
 def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
-    """Return the behaviour of an operation that begins now; None if none may begin."""
+    """Return the versions that a request starting now must follow; None if none may start."""
     if membership.operating is not None and not membership.lease.has_lapsed(now):
         return Behaviour(membership.operating, membership.provisional)
     if membership.is_unconfirmed or _chooses_availability(membership):
@@ -39,9 +39,10 @@ def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
 
 
 def last_behaviour(membership: Membership) -> Behaviour | None:
-    """Return what gates answer from when the node does not operate; None if it never did.
+    """Return the versions by which gates answer while the node does not operate.
 
-    An open gate closes only if the node has learned of a downgrade or a withdrawn probation.
+    These are the last versions that the program was told, or None if there were none. An open gate
+    closes only if the node has learned of a downgrade or a withdrawn probation.
     """
     last, record = membership.switch.last, membership.newest_record
     if last is None or record is None or record.acting is None:
@@ -51,7 +52,7 @@ def last_behaviour(membership: Membership) -> Behaviour | None:
 
 
 def is_returning(membership: Membership, now: float) -> bool:
-    """True for the moment that a node needs to be admitted again, as after its process was frozen.
+    """True while a node expects to be admitted again in a moment, as after a process pause.
 
     An operation should wait for that, instead of failing or using an outdated version.
     """
@@ -62,7 +63,7 @@ def is_returning(membership: Membership, now: float) -> bool:
 
 
 def is_held_out(membership: Membership) -> bool:
-    """True if the store has found something wrong with this node, such as its release."""
+    """True if the store keeps this node out for a fault of its own, such as its release."""
     return membership.rule not in _HARMLESS_RULES
 
 
@@ -73,7 +74,9 @@ def _chooses_availability(membership: Membership) -> bool:
         return False
     stored = membership.view.record if membership.view is not None else None
     known = [
-        one for one in (stored, membership.record, membership.peer_record) if one and one.acting
+        candidate
+        for candidate in (stored, membership.record, membership.peer_record)
+        if candidate and candidate.acting
     ]
     is_unfit = any(incompatibility(membership.config, record) for record in known[:1])
     return not is_held_out(membership) and not is_unfit  # mutant: R53

@@ -63,7 +63,7 @@ _NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
 class Membership(Following):
-    """The session with the store."""
+    """A node's membership: handles the inputs and the store's replies that concern it."""
 
     __slots__ = ()
 
@@ -84,7 +84,10 @@ class Membership(Following):
     # --- inputs -----------------------------------------------------------------------------------
 
     def start(self) -> list[Effect]:
-        """Draw the token of this start. It is saved before any request contains it."""
+        """Begin the node's start by saving a random token, which identifies it to the store.
+
+        A saved token that was never admitted is used again.
+        """
         self.state_since_s = self.now_s
         if self.config.ephemeral:
             self.lease.expect_return(self.now_s)
@@ -102,7 +105,7 @@ class Membership(Following):
         return self.request_next(now)
 
     def receive_record(self, now: float, record: ClusterRecord) -> list[Effect]:
-        """Apply a record that was broadcast; read the store if the record is not from there."""
+        """Apply a broadcast cluster record; read the store instead if its origin is in doubt."""
         if not self.accepts_record(record):
             self._stale = True
             return self.request_next(now)
@@ -122,7 +125,10 @@ class Membership(Following):
         return self._prepare_unconfirmed()
 
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
-        """Suspend the node if it was excluded. Its incarnation never operates again (S8)."""
+        """Suspend this node if the broadcast exclusion is its own.
+
+        The excluded registration never operates again (S8).
+        """
         if (
             node_id != self.config.id
             or incarnation != self.newest_incarnation
@@ -148,14 +154,19 @@ class Membership(Following):
         return self.request_next(now)
 
     def installed_changed(self, now: float, found: InstalledChanged) -> list[Effect]:
-        """Request admission with the new versions; suspend the node first if it may not go on."""
+        """Handle newly installed software: ask the store to admit the node with its versions.
+
+        The node is suspended first if that software may not operate until then.
+        """
         installed, lowest, before = found.installed, found.lowest, self.config
         scheme = found.scheme or before.scheme
         self.config = replace(before, installed=installed, lowest=lowest, scheme=scheme)
         if self.config == before and same_text(installed, before.installed):  # mutant: R35b
             return []
         if self.registration.member_state is MembershipState.AWAY:
-            return self.request_next(now)  # R31: report them; R26: it is admitted when it returns
+            # The new versions are reported at once (R31), but admitted only when the node returns
+            # (R26).
+            return self.request_next(now)
         self.registration.request_admission()
         if self.state is NodeState.REFUSED:
             self.state, self.refusal = NodeState.SUSPENDED, None
@@ -173,7 +184,7 @@ class Membership(Following):
         return self._suspend(NodeState.SUSPENDED, reason) + self.request_next(now)
 
     def details_changed(self, now: float, found: DetailsChanged) -> list[Effect]:
-        """Have the store show another address or other labels of this node."""
+        """Send a new address or new labels of this node to the store, if they have changed."""
         config = self.config
         address = config.address if found.address is None else found.address
         labels = config.labels if found.labels is None else found.labels
@@ -189,7 +200,7 @@ class Membership(Following):
     def set_away(
         self, now: float, away: bool, reason: str = "taken out of service"
     ) -> list[Effect]:
-        """Go out of service while software is replaced, or return (R26)."""
+        """Take the node out of service while its software is replaced, or let it return (R26)."""
         registration, state = self.registration, self.registration.member_state
         is_standby = registration.registered and state is MembershipState.STANDBY  # mutant: R31l
         if away and (is_standby or state is MembershipState.SERVING):
@@ -216,7 +227,7 @@ class Membership(Following):
         return effects + self.request_next(now)
 
     def renew_lease(self, now: float) -> list[Effect]:
-        """Confirm the membership with a report."""
+        """Send a report even if nothing has changed, so that the store confirms the membership."""
         self.registration.renew = True
         return self.request_next(now)
 
@@ -229,7 +240,7 @@ class Membership(Following):
     # --- replies ----------------------------------------------------------------------------------
 
     def replied(self, now: float, call: int, reply: Reply, asked_s: float) -> list[Effect]:
-        """Handle the reply to the pending request, or its failure."""
+        """Handle the store's reply to this node's pending request, or the request's failure."""
         if call != self._calls or self._pending is None:
             return []
         request, self._pending = self._pending, None
@@ -262,7 +273,7 @@ class Membership(Following):
         return left_behind + effects + lease + self.request_next(now)
 
     def _update_view(self, reply: Reply) -> None:
-        """Update the view; every reply contains the current record."""
+        """Keep the cluster record that came with a reply, as the node's view of the store."""
         match reply:
             case View():
                 self.view, self._stale = reply, False
@@ -282,7 +293,8 @@ class Membership(Following):
     def _suspend_if_left_behind(self) -> list[Effect]:
         """Suspend the node if the cluster has settled at a newer version without it.
 
-        That happens if the store lost the registration while the node was unable to attach (R17).
+        That happens if the store lost the registration while the node could not reach it to restore
+        its state (R17).
         """
         record = self.view.record if self.view else None
         operating = self.operating
@@ -387,7 +399,8 @@ class Membership(Following):
         if reply.rule in _OF_A_LOST_RECORD and self.config.ephemeral:
             return self._forget_record(reply.view)
         if reply.rule in _NOT_OF_THIS_STORE:
-            self.registration.registered = False  # R24: it is not a member of this store
+            # It is no member of this store, and must not follow its records (R24).
+            self.registration.registered = False
         # A node that has operated waits for admission. Any other node ends with an error.
         patient = self.switch.has_operated or self.registration.admit_again
         patient |= self.config.ephemeral and self.config.has_own_program  # it may serve already
@@ -411,20 +424,23 @@ class Membership(Following):
         return self._suspend(NodeState.SUSPENDED, "its registration is gone from the store")
 
     def _excluded(self, reason: str) -> list[Effect]:
-        """End this incarnation. No operator restarts an ephemeral node, so it begins a new one."""
+        """Stop operating after an exclusion.
+
+        No operator restarts an ephemeral node, so it joins again by itself as a new start.
+        """
         if not self.config.ephemeral or self._stop is not None:
             return self._suspend(NodeState.EXCLUDED, reason)
         return self._start_over("it was excluded, and joins as a new incarnation")
 
     def _start_over(self, reason: str) -> list[Effect]:
-        """Give the registration up, and request a new one."""
+        """Suspend the node, give up its registration, and ask to join as a new start."""
         self.registration.end()
         if self.store_failed_s is None:
             self.lease.expect_return(self.now_s)
         return self._suspend(NodeState.SUSPENDED, reason) + self.disk.begin_new_start()
 
     def _forget_record(self, view: View) -> list[Effect]:
-        """Let an ephemeral node join a cluster that has gone on without its record."""
+        """Let an ephemeral node drop its saved record, and join the cluster that the store has."""
         known, stored = self.persisted_state.record, view.record
         effects: list[Effect] = []
         if known and stored and known.acting and stored.acting and stored.acting < known.acting:

@@ -4,10 +4,11 @@ Theory of operation: a switch begins with the application's callbacks. Once they
 node operates at the new version while operations that began under the previous one drain (R15).
 Each switch has a number, so late results of an earlier one are ignored.
 
-Callbacks that fail may have done half of their work. So a switch that has not succeeded is owed
-(R44). If the cluster returns to the version that the node still operates at, the callbacks are told
-so. If their work outlives the node, the debt is on disk as well: a node that starts with one first
-runs the callbacks as at every start, so that its program can run, and then repeats the switch.
+Callbacks that fail may have done half of their work. So the node still "owes" a switch that has not
+succeeded (R44). If the cluster returns to the version that the node still operates at, the
+callbacks are told so. If their work outlives the node, the owed switch is saved to disk as well. A
+node that starts with one first runs the callbacks as at every start, so that its program can run,
+and then repeats the switch.
 """
 
 from __future__ import annotations
@@ -33,27 +34,29 @@ _RETRY_S = (1.0, 30.0)
 
 @dataclass(slots=True)
 class OperatingState:
-    """The version that a node operates at; None while it does not operate."""
+    """The version that a node operates at, and the progress of its switch to another one."""
 
+    # None while the node does not operate
     version: Version | None = None
     switching: Version | None = None  # the version whose callbacks are running
-    previous: Version | None = None  # from which they switch; None: the node begins to operate
+    previous: Version | None = None  # the version that they switch from; None at the first switch
     unfinished: Version | None = None  # the version of a switch away from `version` that has begun
     attempt: int = 0
     failures: int = 0  # consecutive failures of callbacks
     draining: bool = False
     running: str = ""  # an operation of the previous version that has not ended for a while
     has_operated: bool = False
-    last: Behaviour | None = None  # the newest that the program was told, even if it has stopped
-    raised_revision: int = 0  # of the raise to `version`
-    provisional: Version | None = None  # whose provisional behaviour is on as well
+    last: Behaviour | None = None  # what the program was last told, even if the node has stopped
+    raised_revision: int = 0  # the revision that made `version` the acting version
+    # The next version, while its behaviour is on for a probation.
+    provisional: Version | None = None
     began_s: float = 0.0  # the node's clock at the first attempt to switch to this version
     operates_since_s: float = 0.0
 
     def begin_switch(
         self, now_s: float, version: Version, owed_from: Version | None = None
     ) -> Effect:
-        """Start the callbacks for a version.
+        """Start the program's callbacks that switch it to a version.
 
         `owed_from` is the version to switch from if the node operates at `version` already.
         """
@@ -61,34 +64,35 @@ class OperatingState:
             self.began_s = now_s
         self.switching, self.previous = version, owed_from or self.version
         if self.version not in (None, version):
+            # If the cluster returns to the current version, the program must be told so (R44).
             self.unfinished = version  # mutant: R44 back
         self.attempt += 1
         return Switch(version, self.previous, self.attempt)
 
     def is_current(self, attempt: int) -> bool:
-        """True if callbacks that have ended belong to the current switch."""
+        """True if a result of the program's callbacks belongs to the switch that is running."""
         return attempt == self.attempt and self.switching is not None
 
     def end_switch(self) -> Version:
-        """End a successful switch and return its version."""
+        """Note that the program's callbacks have succeeded, and return the new version."""
         assert self.switching is not None
         version, self.switching, self.failures = self.switching, None, 0
         return version
 
     def fail_switch(self) -> float:
-        """End a failed switch; return the seconds until the next attempt."""
+        """Note that a callback has failed; return the seconds until the next attempt."""
         self.switching = None
         self.failures += 1
         low, high = _RETRY_S
         return min(high, low * 2.0 ** min(self.failures - 1, 10))
 
     def delays_ms(self, now_s: float) -> tuple[int, int]:
-        """Return how long ago the switch began, and how long ago it ended."""
+        """Return how long ago the last switch of versions began, and how long ago it ended."""
         operates_ms = round((now_s - self.operates_since_s) * 1000)
         return round((now_s - self.began_s) * 1000), operates_ms
 
     def operate(self, now_s: float, version: Version, raised_revision: int) -> list[Effect]:
-        """Operate at a version from now on."""
+        """Operate at a version from now on, and wait for operations of the previous one to end."""
         self.operates_since_s = now_s
         self.version, self.draining, self.has_operated = version, True, True
         self.running, self.unfinished = "", None
@@ -97,7 +101,10 @@ class OperatingState:
         return [Operate(version, ""), Drain(Behaviour(version), self.attempt)]
 
     def behave(self, provisional: Version | None) -> list[Effect]:
-        """Begin or end provisional behaviour; operations that began before keep theirs (R37)."""
+        """Turn the trial behaviour of the next version on, or with None turn it off.
+
+        Operations that began earlier keep their behaviour, and the node waits for their end (R37).
+        """
         if self.version is None or provisional == self.provisional:
             return []
         self.provisional, self.draining = provisional, True
@@ -106,14 +113,14 @@ class OperatingState:
         return [Drain(Behaviour(self.version, provisional), self.attempt)]
 
     def end_drain(self, attempt: int) -> bool:
-        """End draining; return False if the result belongs to an earlier switch."""
+        """Note that older operations have ended; return False if that is of an earlier switch."""
         if attempt != self.attempt:
             return False
         self.draining, self.running = False, ""
         return True
 
     def stop(self, reason: str) -> list[Effect]:
-        """Stop operating."""
+        """Stop operating at any version, because the node is suspended or out of service."""
         if self.version is None:
             return []
         self.version, self.provisional, self.draining = None, None, False
@@ -122,14 +129,21 @@ class OperatingState:
 
 
 def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None:
-    """Return the version from which a node must still switch to the one that it operates at."""
+    """Return the version from which the program's callbacks must still switch; or None.
+
+    A switch that has not succeeded is repeated, even if the node operates at the acting version by
+    now (R44).
+    """
     if state.record is None or switch.version is None or switch.version != state.record.acting:
         return None
     return state.owed_from or switch.unfinished
 
 
 def with_switch_owed(state: PersistedState, record: ClusterRecord) -> PersistedState:
-    """Note the switch that a new record asks for, so that a restart does not forget it (R44)."""
+    """Return the state to save with a note that a new acting version needs a switch.
+
+    The note keeps a restart from forgetting a switch that has not succeeded (R44).
+    """
     before = state.record.acting if state.record is not None else None
     if before is None or before == record.acting:
         return state
@@ -138,7 +152,10 @@ def with_switch_owed(state: PersistedState, record: ClusterRecord) -> PersistedS
 
 
 def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
-    """Explain why the installed software cannot operate under a record; "" if it can (R12, R14)."""
+    """Explain why the installed software does not fit the cluster's versions; "" if it does.
+
+    It must be new enough for the cluster (R12), and able to read the oldest shared data (R14).
+    """
     lowest, installed = config.lowest, config.installed
     if record.acting is None or record.floor is None or record.data is None:
         return rule_text(Rule.FORMING)
@@ -154,15 +171,11 @@ def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
 def may_run_unconfirmed(
     config: NodeConfig, state: PersistedState, newest: ClusterRecord | None
 ) -> bool:
-    """Check whether the program of a node may run before the store confirms its new start.
+    """True if the program of a node may run before the store confirms its new start.
 
-    The node itself does not operate (R20). As a member that did not leave, it has blocked every
-    raise (R19), so its program fits as well as before its restart.
-
-    Args:
-        config: of the node.
-        state: that it has persisted.
-        newest: the newest record that it knows.
+    The node itself does not operate (R20). But as a member that did not leave, it has blocked every
+    raise (R19), so its program fits the cluster as well as before its restart. `newest` is the
+    newest cluster record that the node knows.
     """
     progress = state.turn_progress
     return (  # mutant: R20 release
@@ -177,13 +190,13 @@ def may_run_unconfirmed(
 def reason_to_stop(
     config: NodeConfig, record: ClusterRecord | None, *, operates: bool, supports_less: bool
 ) -> str:
-    """Explain why a node must not operate before it is admitted again; "" if it may.
+    """Explain why a node must stop until its new software is admitted; "" if it may go on.
 
     Args:
-        config: with the versions that are installed now.
-        record: on the node's disk.
-        operates: whether the node operates, or is switching to another version.
-        supports_less: whether the previous software supported older versions.
+        config: The configuration with the versions that are installed now.
+        record: The cluster record on the node's disk.
+        operates: Whether the node operates, or is switching to another version.
+        supports_less: Whether the previous software supported older versions.
     """
     reason = incompatibility(config, record) if record is not None and operates else ""
     if reason:
