@@ -31,7 +31,7 @@ _WITH_REASON = {
 
 
 def commit_sentence(commit: Commit) -> str:
-    """Describe a decision by the record that it has written, and by its inputs."""
+    """Describe a decision that the master has committed, in a sentence for the log."""
     kind, record = _KINDS[commit.kind], commit.record
     if kind in _RECORDED:
         fact = _RECORDED[kind].format(acting=record.acting, floor=record.floor)

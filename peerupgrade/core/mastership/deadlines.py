@@ -17,12 +17,11 @@ from peerupgrade.core.rollout.timing import (
 
 
 def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | None:
-    """Return when the next hold, freeze, quarantine, lease or time of a rollout ends.
+    """Return when the master must next decide again, although nothing has changed.
 
-    Args:
-        snapshot: of the store.
-        now_ms: the store's clock.
-        since_ms: as for `next_exclusion`.
+    That is the next end of a hold, freeze, quarantine, lease or waiting time of a rollout, or None
+    if there is none. All times are on the store's clock. `since_ms` is when this master first read
+    the store, or noticed a jump of its clock.
     """
     record = snapshot.record
     moments = [snapshot.quarantine_until_ms, soaks_until_ms(snapshot)]

@@ -19,10 +19,11 @@ from peerupgrade.core.raising.blockers import is_raise_blocked
 
 @dataclass(slots=True)
 class DueHooks:
-    """The hooks that this mastership runs; `available`: as `steps` of `NodeConfig`."""
+    """Starts and stops the program's hooks and migrations while this node is master."""
 
+    # The versions for which this node's program has hooks, by phase.
     available: Mapping[str, frozenset[Version]] = field(default_factory=dict)
-    failure: str = ""  # of the last run
+    failure: str = ""  # why the last run failed
     needs_other_master: bool = False  # only other members have the hooks that are due
     finished: Job | None = None
     _running: Job | None = None
@@ -37,21 +38,21 @@ class DueHooks:
         return [] if running is None else [StopHooks()]
 
     def succeed(self, job: Job) -> bool:
-        """Record that all hooks of a job have succeeded; return False if it is not running."""
+        """Note that a run of hooks has succeeded; return False if it is not the current run."""
         if job != self._running:
             return False
         self._running, self.finished, self.failure = None, job, ""
         return True
 
     def fail(self, job: Job, error: str) -> bool:
-        """Record that a hook has failed; return False if the job is not running."""
+        """Note that a run of hooks has failed; return False if it is not the current run."""
         if job != self._running:
             return False
         self._running, self.failure = None, error
         return True
 
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
-        """Start the hooks that are due, and stop those that no longer are."""
+        """Start the hooks that are due, and stop those that are no longer due."""
         record = snapshot.record if snapshot.verified else None
         if record is not None and record.job != self.finished:
             self.finished = None  # after a downgrade, the same job is due again

@@ -10,8 +10,11 @@ itself. Its vote is required, because a master can do nothing without the store.
 
     validity = ttl - elapsed - (1 % of ttl + 2 ms), counted from before the first request
 
-Redlock only keeps contention low. Safety comes from the store, which refuses every write without
-the newest epoch (R1). So a master that was paused need not notice in time.
+This is the Redlock algorithm of the Redis documentation, with two additions: the vote of the store
+is required, and each mastership gets an epoch. Redlock alone is not safe, because a master can be
+paused until its lock has expired. So here it only keeps contention low. The epoch is a fencing
+token: the store refuses every write of a master that does not have the newest one (R1). A master
+that was paused therefore need not notice in time.
 """
 
 from __future__ import annotations
@@ -51,20 +54,17 @@ _HEARTBEAT_DELAY_S = 0.1
 
 
 def validity_s(ttl_s: float, elapsed_s: float) -> float:
-    """Return how long a lock remains valid after a quorum has granted it.
+    """Return how many seconds a lock remains valid after a quorum has granted it.
 
-    Args:
-        ttl_s: requested from every lock server.
-        elapsed_s: since before the first request.
-
-    Returns:
-        Seconds; 0 or less means that the lock was not acquired.
+    This is the formula of Redlock, which allows for clock drift. `ttl_s` was requested from every
+    lock server, and `elapsed_s` counts from before the first request. A result of 0 or less means
+    that the lock was not acquired.
     """
     return ttl_s - elapsed_s - (ttl_s * _DRIFT_RATIO + _DRIFT_S)
 
 
 def quorum(servers: int) -> int:
-    """Return the smallest majority."""
+    """Return how many of the lock servers form a majority."""
     return servers // 2 + 1
 
 
@@ -74,7 +74,7 @@ def lock_timeout_s(ttl_s: float) -> float:
 
 
 def safety_margin_s(ttl_s: float) -> float:
-    """Return how long before the end of its validity a master steps down."""
+    """Return how many seconds before its lock expires a master steps down."""
     return max(0.050, ttl_s * 0.05)
 
 
@@ -89,14 +89,14 @@ class ElectionPhase(StrEnum):
 
 @dataclass(slots=True)
 class Mastership:
-    """One node's part in the election; `epoch` is 0 unless it is master."""
+    """One node's part in the election of the master; `epoch` is 0 unless it is master."""
 
     node_id: str
     servers: int
     ttl_s: float
     rng: Rng
     timers: Timers
-    members: int = 1  # by the last heartbeat that said it
+    members: int = 1  # the size of the cluster, by the last heartbeat that had it
     phase: ElectionPhase = ElectionPhase.WAITING
     eligible: bool = False
     epoch: int = 0
@@ -119,20 +119,16 @@ class Mastership:
 
     @property
     def round(self) -> int:
-        """Number of the current round of requests."""
+        """The number of the current round of requests to the lock servers."""
         return self._round
 
     # --- becoming master --------------------------------------------------------------------------
 
     def set_eligible(self, now: float, eligible: bool, master: str = "") -> list[Effect]:
-        """Start or stop contending for mastership; only members do.
+        """Start or stop trying to become master; only members are eligible.
 
-        Args:
-            now: the node's clock.
-            eligible: whether this node is a member.
-            master: the last known master. If that is another node, wait for its heartbeat first.
-                Otherwise a thousand nodes that join together would all request a lock that is
-                taken.
+        If the last known `master` is another node, this one waits for its heartbeat first.
+        Otherwise a thousand nodes that join together would all request a lock that is taken.
         """
         if eligible == self.eligible:
             return []
@@ -145,7 +141,7 @@ class Mastership:
         return self.resign(now, 0.0)
 
     def receive_heartbeat(self, now: float, heartbeat: MasterHeartbeat) -> list[Effect]:
-        """Wait until the master's extended lease can have ended."""
+        """Handle the master's heartbeat: do not try for its lock until that can have expired."""
         self.epoch_known = max(self.epoch_known, heartbeat.epoch)
         self.members = heartbeat.members or self.members
         self.master_seen_s = now
@@ -156,13 +152,13 @@ class Mastership:
         return []
 
     def receive_release(self, now: float) -> list[Effect]:
-        """Contend now, because the lease was released."""
+        """Try to become master now, because the previous one has released its lock."""
         if self.phase is ElectionPhase.WAITING and self.eligible and now >= self._yields_until_s:
             return [self._contend_after(now, 0.0)]
         return []
 
     def contend(self, now: float) -> list[Effect]:
-        """Request the lock from all servers, with a new token."""
+        """Try to become master: request the lock from all servers, with a new token."""
         if self.phase is not ElectionPhase.WAITING or not self.eligible:
             return []
         self.phase = ElectionPhase.ACQUIRING
@@ -173,7 +169,7 @@ class Mastership:
         return effects
 
     def lock_replied(self, now: float, server: int, round_: int, reply: LockReply) -> list[Effect]:
-        """Count a vote."""
+        """Count a lock server's reply as a vote, and act once the round is decided."""
         self.epoch_known = max(self.epoch_known, reply.epoch)
         if round_ != self._round:
             return []
@@ -188,7 +184,7 @@ class Mastership:
         return []
 
     def round_timed_out(self, now: float) -> list[Effect]:
-        """End a round. Servers that have not answered by now do not count."""
+        """Give up an attempt to become master, because the servers did not answer in time."""
         if self.phase is ElectionPhase.ACQUIRING:
             return self._round_lost(now)
         if self.phase is ElectionPhase.CLAIMING:  # the store has not answered
@@ -196,7 +192,7 @@ class Mastership:
         return []
 
     def claim_replied(self, now: float, reply: Reply) -> list[Effect]:
-        """Become master if the store has granted the claim in time."""
+        """Become master if the store has assigned an epoch while the lock is still valid."""
         if self.phase is not ElectionPhase.CLAIMING:
             return []
         if not isinstance(reply, Claimed) or self._is_expiring(now):
@@ -210,7 +206,7 @@ class Mastership:
     # --- remaining master -------------------------------------------------------------------------
 
     def extend(self, now: float) -> list[Effect]:
-        """Extend the lock on all servers. The store then broadcasts the master's heartbeat."""
+        """Extend the master's lock on all servers. The store then broadcasts a heartbeat."""
         if not self.holding:
             return []
         self._started_s = now
@@ -233,18 +229,18 @@ class Mastership:
         return []
 
     def must_step_down(self, now: float) -> bool:
-        """True if the lock's validity has ended or is about to end."""
+        """True if this node is master, and its lock has expired or is about to."""
         return self.holding and self._is_expiring(now)  # mutant: step-down
 
     def hand_over(self, now: float) -> list[Effect]:
-        """Resign, and let another node take the next lease."""
+        """Resign as master, and stay out of the election for a while so that another node wins."""
         if not self.holding:
             return []
         self._yields_until_s = now + self.ttl_s
         return self.resign(now, self.ttl_s)
 
     def make_way(self, now: float) -> list[Effect]:
-        """Hand over, because the upgrade needs another master.
+        """Hand mastership over, because the upgrade needs another node as master.
 
         If nobody took over last time, stay for a lease first. Otherwise the cluster would have no
         master to do the other work, and to tell operators.
@@ -255,7 +251,10 @@ class Mastership:
         return self.hand_over(now)
 
     def resign(self, now: float, wait_s: float) -> list[Effect]:
-        """Stop being master or contending; release the lock without waiting for replies."""
+        """Stop being or becoming master, and try again after `wait_s`.
+
+        The lock is released without waiting for replies.
+        """
         if self.phase is ElectionPhase.WAITING:
             return []
         token, self.token = self.token, ""
@@ -302,7 +301,7 @@ class Mastership:
         ]
 
     def _round_lost(self, now: float) -> list[Effect]:
-        """Resign, and contend again when enough of the other node's keys have expired."""
+        """Give up this attempt, and try again when the winner's locks can have expired."""
         unanswered = sum(not vote.answered for vote in self._votes.values())
         unanswered += self.servers - len(self._votes)
         if unanswered > self.servers - quorum(self.servers):

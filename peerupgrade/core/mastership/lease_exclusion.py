@@ -28,14 +28,13 @@ from peerupgrade.core.model.snapshot import Snapshot
 
 
 def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | None:
-    """Return the exclusion that is due next, if there is one.
+    """Return the request to exclude the next member whose lease has ended, if there is one.
 
-    Args:
-        snapshot: of the store.
-        now_ms: the store's clock.
-        since_ms: the store's clock when this mastership first read it, or after it had jumped.
+    Both times are on the store's clock. `since_ms` is when this master first read the store, or
+    noticed a jump of its clock.
     """
     record = snapshot.record
+    # A store that may have lost writes may also have lost renewals (R16).
     if record is None or not snapshot.verified:  # mutant: R16e
         return None
     for member, due_ms in _due(snapshot, since_ms):
@@ -54,7 +53,7 @@ def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | 
 
 
 def exclusion_times_ms(snapshot: Snapshot, since_ms: int) -> list[int]:
-    """Return when members can be excluded, as far as the master knows."""
+    """Return the times at which members can be excluded unless they renew their leases."""
     return [due_ms for _, due_ms in _due(snapshot, since_ms)] if snapshot.verified else []
 
 

@@ -81,29 +81,29 @@ _RETRY_S = 0.2
 _PAUSE_S = 1.0  # after a failure, and between reads without a subscription
 _REFUSED_PAUSE_S_MAX = 5.0
 _REACHABILITY_POLL_S = 0.5
-_ANSWERED = (DecisionKind.FLOOR, DecisionKind.RAISED)  # by every member
-_ANSWERS_S = 0.1  # then the master decides although answers are missing
+_ANSWERED = (DecisionKind.FLOOR, DecisionKind.RAISED)  # every member answers these commits
+_ANSWERS_S = 0.1  # after this time, the master decides although answers are missing
 _DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clock jump
 
 
 @dataclass(slots=True)
 class Master:
-    """The master of one epoch; idle while `epoch` is 0."""
+    """The work of the master: reads the store, decides and commits. Idle while `epoch` is 0."""
 
     timers: Timers
     quarantine_s: float = 5.0
     hooks: DueHooks = field(default_factory=DueHooks)
-    unreachable: Callable[[], frozenset[str]] = frozenset  # members suspected or failed by gossip
-    failed: Callable[[], frozenset[str]] = frozenset  # members failed by gossip
+    unreachable: Callable[[], frozenset[str]] = frozenset  # gossip's suspected and failed members
+    failed: Callable[[], frozenset[str]] = frozenset  # gossip's failed members
     epoch: int = 0
     fenced: bool = False
     must_hand_over: bool = False  # a rollout is about to take this node down
     snapshot: Snapshot | None = None
     changes: tuple[MemberChanged, ...] = ()  # received while the store is read
-    acknowledged: tuple[FloorAcknowledged, ...] = ()  # the store does not know about these
+    acknowledged: tuple[FloorAcknowledged, ...] = ()  # received directly; the store lacks them
     conversion: ConversionWatch = field(default_factory=ConversionWatch)
     moving: MoveWatch = field(default_factory=MoveWatch)
-    full_pace: bool = False  # of moves; see `MoveWatch`
+    full_pace: bool = False  # whether documents are moved without pauses; see `MoveWatch`
     observes: bool = False  # whether this node is an observer; see `observers`
     _token: str = ""
     _durable: bool = True  # whether the replicas have confirmed the last commit
@@ -111,15 +111,16 @@ class Master:
     _subscribed: bool = False
     _pending: Request | None = None
     _calls: int = 0
-    _refusals: int = 0  # of commits, since the last one that succeeded
+    _refusals: int = 0  # refused commits since the last one that succeeded
     _stale: bool = False  # whether the snapshot must be read again
-    _awaited: frozenset[str] | None = None  # see `awaited_members`
+    _awaited: frozenset[str] | None = None  # the members that must report before the next decision
     _not_before_s: float = 0.0
     _poll_not_before_s: float = 0.0  # without a subscription
-    _verification: int = 0  # id of the quarantine, and since when this node knows it
+    # The id of the store's quarantine; the next field says since when it is known.
+    _verification: int = 0
     _unverified_since_s: float = 0.0
     _partition_servers: Mapping[tuple[int, int], str] = field(default_factory=dict)
-    _own_slots: frozenset[str] = frozenset()  # acknowledged in this mastership
+    _own_slots: frozenset[str] = frozenset()  # slots that the store confirmed to this mastership
     _slots_not_before_s: float = 0.0
     _since_ms: int = 0  # the store's clock when it was first read, or after it had jumped
 
@@ -134,7 +135,7 @@ class Master:
     # --- beginning and end ------------------------------------------------------------------------
 
     def begin(self, now: float, epoch: int, token: str, durable: bool) -> list[Effect]:
-        """Begin a mastership: subscribe to the members' channel first, then read the store.
+        """Start working as master: subscribe to the changes of members, then read the store.
 
         If the subscription fails, the master polls the store.
         """
@@ -151,7 +152,7 @@ class Master:
         return [WatchMembers(True), poll, Emit(EventName.MASTER, f"epoch {epoch}", sentence)]
 
     def end(self) -> list[Effect]:
-        """End the mastership."""
+        """Stop working as master: interrupt the hooks, and stop watching the members."""
         epoch, self.epoch = self.epoch, 0
         self.snapshot, self._pending = None, None
         return [
@@ -163,21 +164,21 @@ class Master:
     # --- inputs -----------------------------------------------------------------------------------
 
     def members_subscribed(self, now: float) -> list[Effect]:
-        """Read the store, because the subscription to the members' channel was made or renewed."""
+        """Read the store, because changes of members may have been missed before subscribing."""
         self._subscribed = True
         return self.read_again(now)
 
     def read_again(self, now: float) -> list[Effect]:
-        """Read the store, because the copy may be outdated."""
+        """Read the store, because the master's copy of its state may be outdated."""
         self._stale = True
         return self.decide(now)
 
     def receive_members(self, now: float, messages: Sequence[MemberMessage]) -> list[Effect]:
-        """Handle what has arrived on the members' channel."""
-        acknowledged = [one for one in messages if isinstance(one, FloorAcknowledged)]
+        """Apply messages about members to the master's copy, and decide again if that may help."""
+        acknowledged = [message for message in messages if isinstance(message, FloorAcknowledged)]
         self.acknowledged += tuple(acknowledged)
-        self._awaited = still_awaited(self._awaited, [one.id for one in messages])
-        changes = [one for one in messages if isinstance(one, MemberChanged)]
+        self._awaited = still_awaited(self._awaited, [message.id for message in messages])
+        changes = [message for message in messages if isinstance(message, MemberChanged)]
         if isinstance(self._pending, ReadSnapshot):
             self.changes += tuple(changes)
         before = self.snapshot
@@ -189,13 +190,16 @@ class Master:
                 return self.read_again(now)
             self.snapshot = changed
         if self._awaited is None or any(
-            may_allow_decision(before, one.id, one.member) for one in changes
+            may_allow_decision(before, message.id, message.member) for message in changes
         ):
             return self.decide(now)
         return []
 
     def receive_record(self, now: float, record: ClusterRecord) -> list[Effect]:
-        """Update the record in the copy, for example after an operator has set a hold."""
+        """Put a broadcast cluster record into the master's copy, and decide again.
+
+        Such a record comes from an operator's command, for example.
+        """
         if self.snapshot is None or not self.snapshot.verified:
             return self.read_again(now)
         if record.identity != self.snapshot.identity:
@@ -203,14 +207,14 @@ class Master:
         if record.downgrade is not None:  # it depends on shared data, which is not broadcast
             return self.read_again(now)
         if not is_newer(record, self.snapshot.record):
-            return []  # such as its own commit, after whose reply it has decided
-        if not record.data_layout.is_own_store:  # this renews the fences
+            return []  # for example its own commit, after whose reply it has already decided
+        if not record.data_layout.is_own_store:  # reading also gives the partitions the new record
             return self.read_again(now)
         self.snapshot = self.snapshot.updated(record=record)
         return self.decide(now)
 
     def reachability_changed(self, now: float) -> list[Effect]:
-        """Decide again during a rollout, because it depends on which members are reachable."""
+        """Let the master decide again during a rollout, because a member's reachability changed."""
         record = self.snapshot.record if self.snapshot is not None else None
         return self.decide(now) if record is not None and record.rollout is not None else []
 
@@ -225,7 +229,11 @@ class Master:
         return []
 
     def receive_verification(self, now: float, verification: int) -> None:
-        """Time the quarantine by the node's own clock, too, because the server's may jump (R16)."""
+        """Note when this node learned that the store is unverified.
+
+        The master also times the following quarantine on its own clock, because the server's clock
+        may jump (R16).
+        """
         if verification != self._verification:
             self._verification, self._unverified_since_s = verification, now
 
@@ -246,7 +254,7 @@ class Master:
     # --- replies ----------------------------------------------------------------------------------
 
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
-        """Handle the reply to the pending request."""
+        """Handle the store's reply to the master's pending request."""
         if call != self._calls or self._pending is None:
             return []
         request, self._pending = self._pending, None
@@ -288,7 +296,10 @@ class Master:
         return effects + self.decide(now)
 
     def _commit_refused(self, now: float, request: Commit, rule: str) -> list[Effect]:
-        """Read the store again, and wait longer each time: the same decision may follow."""
+        """Handle a commit that the store has refused: read the store again after a pause.
+
+        The pause grows each time, because the same decision may follow.
+        """
         self._refusals += 1
         pause_s = min(_REFUSED_PAUSE_S_MAX, _RETRY_S * 2 ** min(self._refusals - 1, 10))
         self._stale, self._not_before_s = True, now + pause_s  # mutant: refused pause
@@ -300,9 +311,10 @@ class Master:
         return effects
 
     def _has_caught_up(self, request: Request, reply: Reply) -> bool:
-        """True if a commit has met changes of members that have reached the copy since.
+        """True if a commit failed on changes of members that the master's copy now has.
 
-        While thousands of members were read again, the next one would change.
+        Then the store need not be read again. Reading thousands of members takes so long that the
+        next one would change meanwhile.
         """
         snapshot = self.snapshot
         if not (isinstance(request, Commit) and isinstance(reply, Conflict) and snapshot):
@@ -329,15 +341,15 @@ class Master:
         """Return the partitions whose server has restarted, has failed over or is another one."""
         layout = snapshot.record.layout if snapshot.record is not None else 0
         known = self._partition_servers
-        found = {(layout, at): one for at, one in enumerate(snapshot.partitions) if one}
-        before = {key: one for key, one in known.items() if key[0] == layout}
-        self._partition_servers = {**before, **found}
+        current = {(layout, at): server for at, server in enumerate(snapshot.partitions) if server}
+        before = {key: server for key, server in known.items() if key[0] == layout}
+        self._partition_servers = {**before, **current}
         return [
-            str(key[1]) for key, identity in found.items() if known.get(key, identity) != identity
+            str(key[1]) for key, identity in current.items() if known.get(key, identity) != identity
         ]
 
     def _with_later_changes(self, snapshot: Snapshot) -> Snapshot:
-        """Apply what was broadcast after the store had been read, but arrived before the reply."""
+        """Return a newly read snapshot with the broadcasts that arrived during the read applied."""
         known = self.snapshot
         if known is not None:  # most members are the same, and need not be classified again
             snapshot = known.updated(**asdict(snapshot))
@@ -352,7 +364,10 @@ class Master:
         return changed.updated(record=newer) if is_newer(newer, record) else changed
 
     def _has_clock_jumped(self, now: float, snapshot: Snapshot) -> bool:
-        """True if the store's clock jumped ahead of ours, so exclusion timers restart (R7)."""
+        """True if the store's clock has jumped ahead of this node's since the last read.
+
+        Leases would then seem to have ended, so the waiting times for exclusions start again (R7).
+        """
         if self.snapshot is None or not self.snapshot.now_ms:
             return False
         passed_ms = (now - self._read_at_s) * 1000
@@ -361,7 +376,11 @@ class Master:
     def _slot_replied(
         self, now: float, request: TakeSlot | ReturnSlot, *, done: bool
     ) -> list[Effect]:
-        """Count only acknowledged slots: no failover loses those (R29)."""
+        """Handle the store's reply about slots, the permissions to take members down.
+
+        The master uses only slots that the store has acknowledged, because no failover loses those
+        (R29).
+        """
         assert self.snapshot is not None
         self._own_slots = self._own_slots.difference(request.ids)
         if not done:  # too many members are down
@@ -374,7 +393,8 @@ class Master:
 
     def _exclusion_replied(self, now: float, reply: Done | NotMember | Refused) -> list[Effect]:
         match reply:
-            case Refused(other=Member(id=name, lease_until_ms=until_ms)):  # renewals are not sent
+            # Renewals are not broadcast.
+            case Refused(other=Member(id=name, lease_until_ms=until_ms)):
                 assert self.snapshot is not None
                 self.snapshot = with_renewed_lease(self.snapshot, name, until_ms)
             case _:
@@ -390,7 +410,8 @@ class Master:
         else:
             self._not_before_s = now + _PAUSE_S
         if self.snapshot is not None and record is not None:
-            if request.repair or not record.data_layout.is_own_store:  # this renews the fences
+            # Reading updates the partitions.
+            if request.repair or not record.data_layout.is_own_store:
                 self._stale = True
             elif record.downgrade is not None and not record.downgrade.formats_enforced:
                 self._stale = True  # it depends on shared data, which is not broadcast
@@ -404,9 +425,10 @@ class Master:
         return [committed, *self.decide(now)]
 
     def _awaits_answers(self, request: Commit, record: ClusterRecord | None) -> bool:
-        """Await the members after a commit that they answer, unless something else has happened.
+        """Note which members must answer a commit; return True if the master should wait.
 
-        A decision would find nothing to do, and delay this node's own answer.
+        It does not wait if something else has changed. Otherwise a decision would find nothing to
+        do, and only delay this node's own answer.
         """
         snapshot = self.snapshot
         if request.kind not in _ANSWERED or snapshot is None or self._stale:
@@ -419,13 +441,13 @@ class Master:
     # --- deciding ---------------------------------------------------------------------------------
 
     def store_now_ms(self, now: float) -> int:
-        """Estimate the store's clock; the estimate is never ahead of it."""
+        """Estimate the time on the store's clock; the estimate is never ahead of it."""
         if self.snapshot is None:
             return 0
         return self.snapshot.now_ms + int((now - self._read_at_s) * 1000)
 
     def decide(self, now: float) -> list[Effect]:
-        """Send the next request, or wait for the next change."""
+        """Make the master's next decision and send it to the store, or wait for a change."""
         self._awaited = None
         if not self.epoch or self._pending is not None or self.fenced:
             return []
@@ -433,6 +455,7 @@ class Master:
             return self._read(now)
         if now < self._not_before_s:
             return [self.timers.set(Timer.DECIDE, self._not_before_s)]
+        # An observer must not cause a raise, so it does only the work that cannot wait (R54).
         if self.observes and not needs_caretaker(self.snapshot):  # mutant: R54
             return []  # it resigns as soon as its membership knows this record
         self._apply_acknowledgements(self.snapshot)
@@ -458,16 +481,20 @@ class Master:
         )
 
     def _apply_acknowledgements(self, snapshot: Snapshot) -> None:
-        """Apply those of the current floor, and forget those of raises that are over.
+        """Apply the members' acknowledgements of the current raise, and drop older ones.
 
-        They are kept, because the copy may be read again. A floor that this master has committed
-        can be acknowledged before the reply to its commit.
+        They are kept after use, because the copy may be read again from the store, which does not
+        have them. They can also arrive before the reply to the commit that they acknowledge.
         """
         record = snapshot.record
         if record is not None and self.acknowledged:
             oldest = record.floor_revision if record.is_raising else record.floor_revision + 1
             floor = (record.epoch, oldest)
-            newest = [one for one in self.acknowledged if (one.epoch, one.floor_revision) >= floor]
+            newest = [
+                message
+                for message in self.acknowledged
+                if (message.epoch, message.floor_revision) >= floor
+            ]
             self.acknowledged = tuple(newest)
             self.snapshot = with_acknowledgements(snapshot, self.acknowledged)
 
@@ -479,7 +506,11 @@ class Master:
         return self._call(ReadSnapshot())
 
     def _wait(self, now: float, snapshot: Snapshot) -> list[Effect]:
-        """Wait for a change: poll what is not broadcast, and set a timer for the next deadline."""
+        """Let the master wait for its next decision.
+
+        It polls for whatever is not broadcast, drives conversions and moves, and sets a timer for
+        the next deadline.
+        """
         if is_data_pending(snapshot):
             request = self.conversion.next_request(
                 snapshot, self.store_now_ms(now), self.epoch, self._token
