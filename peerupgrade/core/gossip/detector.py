@@ -1,4 +1,4 @@
-"""Detection of unreachable nodes.
+"""Detection of unreachable nodes, with the failure detector of SWIM.
 
 Theory of operation: in each interval, a node pings one other node. If no answer arrives in time, it
 pings again and asks a few other nodes to do the same. If that fails, too, the target is suspected.
@@ -6,7 +6,12 @@ It is informed and has some time to refute the suspicion; after that, it counts 
 
 A node that is slow itself must not accuse others. So it becomes more patient when its timers fire
 late, when different nodes fail to answer in succession, or when it had to refute a suspicion
-itself.
+itself. This follows the "local health" of Lifeguard.
+
+The papers are "SWIM" (Das, Gupta and Motivala, 2002) and "Lifeguard" (Dadgar, Phillips and Currey,
+2017). Unlike in SWIM, every second probe goes to the node with the next name, and a failed node
+stays a member, because only the store ends a membership. Unlike in Lifeguard, helpers send no
+negative answers, and a suspicion does not get shorter when other nodes confirm it.
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ _ANSWER = 0.4  # intervals that the first answer may take
 _SUSPICION = 1.6  # intervals to refute a suspicion, in a cluster of up to eight nodes
 _LATE = 0.25  # intervals by which a timer may be late before this node counts as slow
 _SLOWNESS_MAX = 4
-_EARLY_S = 0.001  # by which a timer may fire early
+_EARLY_S = 0.001  # how much too early a timer may fire
 _RTT_SHARE = 0.2  # weight of a new measurement in the average
 
 
@@ -37,7 +42,7 @@ class Verdict(Enum):
 
 @dataclass(slots=True)
 class Contact:
-    """The last contact with a node, and its average round-trip time; None: not measured."""
+    """When a node was last heard, and its average round-trip time if that was measured."""
 
     last_contact_s: float
     rtt_s: float | None = None
@@ -53,11 +58,12 @@ class _Probe:
 
 @dataclass(slots=True)
 class Detector:
-    """Probes other nodes and tracks suspicions.
+    """The failure detector: pings other nodes, and tracks those that are suspected.
 
     Attributes:
-        interval_s: from one probe to the next.
-        slowness: 0 in normal operation; higher values make this node more patient.
+        interval_s: The time from one probe to the next.
+        slowness: 0 in normal operation. Higher values make this node more patient, like the local
+            health multiplier of Lifeguard.
     """
 
     interval_s: float
@@ -76,12 +82,12 @@ class Detector:
 
     @property
     def sequence(self) -> int:
-        """Number of the current probe."""
+        """The sequence number of the current ping, which its answer must repeat."""
         return self._sequence
 
     @property
     def due_s(self) -> float | None:
-        """When to call `next_action` again; None: as soon as there are other nodes."""
+        """When the detector's next action is due; None before it has begun."""
         return self._due_s
 
     def begin(self, now: float) -> None:
@@ -89,11 +95,11 @@ class Detector:
         self._due_s = now + self.rng.uniform(0.0, self.interval_s)
 
     def next_action(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
-        """Return the next action when the timer has fired.
+        """Decide which node to ping or to suspect, now that the probe timer has fired.
 
         Args:
-            now: the node's clock.
-            others: all other present nodes, beginning with the next id.
+            now: The time on the node's clock.
+            others: All other nodes that have not failed or left, beginning with the next name.
 
         Returns:
             The target and what to do about it; None if there are no other nodes.
@@ -113,7 +119,7 @@ class Detector:
         return probe.target, Verdict.SUSPECT
 
     def probe_answered(self, now: float, target: str, sequence: int) -> None:
-        """Record an answer to the current probe."""
+        """Note that a node has answered the current ping, and update its round-trip time."""
         probe = self._probe
         if probe is None or (probe.target, probe.sequence) != (target, sequence):
             return
@@ -126,7 +132,7 @@ class Detector:
         self.slowness = max(0, self.slowness - 1)
 
     def packet_received(self, now: float, node_id: str) -> None:
-        """Record a contact with a node."""
+        """Note that a packet from this node has just arrived."""
         contact = self.contacts.get(node_id)
         if contact is None:
             self.contacts[node_id] = Contact(now)
@@ -139,7 +145,7 @@ class Detector:
         self._suspects.pop(node_id, None)
 
     def was_suspected(self) -> None:
-        """Become more patient, because other nodes suspected this one."""
+        """Wait longer for answers from now on, because other nodes have suspected this one."""
         self._become_slower()
 
     def _next_probe(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
@@ -153,7 +159,7 @@ class Detector:
         return target, Verdict.ASK
 
     def _next_target(self, others: Sequence[str]) -> str:
-        """Alternate between the next id and all other nodes in a random order.
+        """Choose the node to ping: alternately the next by name, and one in a random order.
 
         So every node is probed at least every other interval, however large the cluster is.
         """
@@ -187,7 +193,10 @@ class Detector:
     # --- suspicion --------------------------------------------------------------------------------
 
     def suspect(self, now: float, node_id: str, nodes: int) -> None:
-        """Give a node time to refute a suspicion; `nodes`: the size of the cluster."""
+        """Suspect a node, which counts as failed unless it refutes that in time.
+
+        The time grows with the logarithm of `nodes`, the size of the cluster.
+        """
         grown = max(1.0, log2(nodes) / 3.0) if nodes > 0 else 1.0
         length_s = _SUSPICION * self.interval_s * grown + self._patience_s
         self._suspects.setdefault(node_id, now + length_s)
@@ -206,5 +215,5 @@ class Detector:
 
     @property
     def next_failure_s(self) -> float | None:
-        """When the first suspicion ends."""
+        """When the next suspected node will count as failed; None if none is suspected."""
         return min(self._suspects.values(), default=None)

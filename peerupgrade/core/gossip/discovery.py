@@ -19,12 +19,12 @@ from peerupgrade.core.model.member import Member, MembershipState
 
 _SEARCH_S = 2.0  # between two requests to the store
 _INTRODUCTION_S = 60.0  # between two comparisons with the store's members
-_ANSWER_S = 5.0  # that a member may take to answer an introduction
+_ANSWER_S = 5.0  # how long a member may take to answer an introduction
 
 
 @dataclass(slots=True)
 class Discovery:
-    """The search for other nodes; `join`: configured addresses to try."""
+    """A node's search for others to gossip with; `join` has configured addresses to try."""
 
     join: tuple[str, ...] = ()
     is_introduced: bool = False  # another node has sent its table
@@ -38,7 +38,7 @@ class Discovery:
         self._is_searching, self._search_not_before_s = True, now
 
     def table_received(self) -> None:
-        """End the search, because another node has sent its table."""
+        """End the search for peers, because another node has sent its list of nodes."""
         self.is_introduced, self._is_searching = True, False
 
     def request_seeds(self, now: float, node_id: str, rng: Rng) -> list[Effect]:
@@ -49,12 +49,12 @@ class Discovery:
         return [CallStore(Requester.GOSSIP, FindSeeds(node_id, rng.getrandbits(32)), 0)]
 
     def found_addresses(self, now: float, reply: Reply) -> tuple[str, ...]:
-        """Return the addresses to try after the store's reply."""
-        found = reply.addresses if isinstance(reply, SeedsFound) else None
-        if found == () and not self.join:
+        """Return the gossip addresses to try: the configured ones, and those from the store."""
+        seeds = reply.addresses if isinstance(reply, SeedsFound) else None
+        if seeds == () and not self.join:
             self._is_searching = False  # nodes that join later will find this one
         self._search_not_before_s = now + _SEARCH_S
-        return (*self.join, *(found or ()))
+        return (*self.join, *(seeds or ()))
 
     def unknown_members(
         self,
@@ -63,7 +63,7 @@ class Discovery:
         known: Collection[str],
         unverified_since_ms: int,
     ) -> tuple[dict[str, str], list[Member]]:
-        """Compare the store's members with those known by gossip, once in a while.
+        """Find the store's members that gossip does not know, at most every few seconds.
 
         Returns:
             The gossip addresses of unknown members, by id; and those of them that serve but have
@@ -71,10 +71,12 @@ class Discovery:
         """
         if now < self._introduce_not_before_s:
             return {}, []
-        here = (one for one in members.values() if one.gossips_here(unverified_since_ms))
-        unknown = {one.id: one.gossip for one in here if one.id not in known}
+        here = (member for member in members.values() if member.gossips_here(unverified_since_ms))
+        unknown = {member.id: member.gossip for member in here if member.id not in known}
         silent = [members[name] for name in unknown if name in self._introduced]
         is_first = len(unknown) > len(silent)
         self._introduce_not_before_s = now + (_ANSWER_S if is_first else _INTRODUCTION_S)
         self._introduced = frozenset(unknown)
-        return unknown, [one for one in silent if one.membership is MembershipState.SERVING]
+        return unknown, [
+            member for member in silent if member.membership is MembershipState.SERVING
+        ]

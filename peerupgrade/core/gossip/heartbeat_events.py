@@ -10,7 +10,10 @@ from peerupgrade.core.model.events import EventName
 
 
 def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
-    """Return the events between two heartbeats of a node; `before`: None if it was unknown."""
+    """Return the log events for a change of a node's gossiped state.
+
+    `before` is None if the node was unknown.
+    """
     name, installed = after.id, f"installed {after.installed}"
     if before is None:
         sentence = f"This node has discovered {name}, which has {after.installed} installed."

@@ -1,5 +1,8 @@
 """The gossip of one node: handles packets and timers, and returns packets to send.
 
+The failure detection and the spreading of news follow SWIM; see `detector` and `spreading`. Unlike
+in SWIM, gossip does not define who is a member. The store does.
+
 Theory of operation: nothing is decided here. What a node learns is shown to operators. A committed
 record that arrives by gossip is passed to the node, which applies it by the same rules as one from
 the store.
@@ -47,10 +50,11 @@ from peerupgrade.core.model.record import ClusterRecord, is_newer
 
 FANOUT = 3
 _RELAY_S = 0.02  # between two rounds of forwarding
-_SPREADING_S = 0.3  # after a change, differences between nodes are normal for so long
+_SPREADING_S = 0.3  # for this long after a change, differences between nodes are normal
 _INTRODUCTIONS_MAX = 6  # at a time; each node also forwards them
 _RECORD_DELAY_S, _RECORD_DELAY_PER_NODE_S = 0.003, 0.00003  # until publish/subscribe has delivered
-_HEARD_DELAY_S = 0.05  # if it has delivered the record here, so that only few nodes can lack it
+# The longer wait if publish/subscribe has delivered the record here, so that few nodes lack it.
+_HEARD_DELAY_S = 0.05
 _GREETED_MAX = 12
 _RECONNECT_PROBES = 10  # between two attempts to reach a failed node
 _FORGET_S = 60.0  # until a node that has left is forgotten
@@ -60,9 +64,9 @@ class GossipConfig(Struct, frozen=True):
     """Gossip settings of a node.
 
     Attributes:
-        address: `host:port` where it is reached; "": it does not gossip.
-        join: addresses of other nodes to try, in addition to those from the store.
-        interval_s: from one probe to the next; all other times depend on it.
+        address: The `host:port` at which the node is reached; "" if it does not gossip.
+        join: The addresses of other nodes to try, in addition to those from the store.
+        interval_s: The time from one probe to the next. All other times depend on it.
     """
 
     address: str = ""
@@ -72,7 +76,10 @@ class GossipConfig(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Gossip:
-    """The gossip of one node; `me`: its own heartbeat, None before it was first admitted."""
+    """The gossip of one node: exchanges packets with others to learn who is reachable.
+
+    `me` is the node's own heartbeat, or None before it was first admitted.
+    """
 
     config: GossipConfig
     rng: Rng
@@ -81,17 +88,18 @@ class Gossip:
     detector: Detector = field(init=False)
     discovery: Discovery = field(init=False)
     me: Heartbeat | None = None
-    record: ClusterRecord | None = None  # the newest that the node has applied
-    condition_changes: int = 0  # of all nodes
-    later_start_heard_s: float | None = None  # while the store has not confirmed this node since
+    record: ClusterRecord | None = None  # the newest cluster record that the node has applied
+    condition_changes: int = 0  # how often the reachability of any node has changed
+    # When gossip showed a later start of this node; None once the store has confirmed this one.
+    later_start_heard_s: float | None = None
     _queue: Queue = field(default_factory=Queue)
     _record_s: float = 0.0  # when `record` was applied
     _heard: tuple[int, int] = (0, 0)  # order of the last record from publish/subscribe
     _changed_s: float = 0.0  # when the roster last changed
-    _exchange_not_before_s: float = 0.0  # of tables
+    _exchange_not_before_s: float = 0.0  # the earliest time for the next exchange of tables
     _is_relaying: bool = False
     _probes: int = 0
-    _later_start: Heartbeat | None = None  # of this node, as others know it
+    _later_start: Heartbeat | None = None  # a later start of this node, as others know it
     _ping_relay: PingRelay = field(default_factory=PingRelay)
     _greeted: tuple[str, ...] = ()  # the latest addresses that this node introduced itself to
     _gone_s: dict[str, float] = field(default_factory=dict)  # id -> when the node failed or left
@@ -103,7 +111,7 @@ class Gossip:
     # --- this node --------------------------------------------------------------------------------
 
     def update_own(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Publish a new state of this node; its `number` is assigned here."""
+        """Spread a new state of this node by gossip; the heartbeat's `number` is assigned here."""
         before = self.me
         incarnation, number = heartbeat.incarnation, 1
         is_new_start = before is None or incarnation > before.incarnation
@@ -126,9 +134,10 @@ class Gossip:
         return effects
 
     def _may_begin_raise(self, me: Heartbeat) -> bool:
-        """True if this node serves with a new version that all others have already.
+        """True if this node is the last one to get a new version, and serves with it.
 
-        A packet to every node would delay the raise. Its heartbeat is forwarded a moment later.
+        Its report will then start a raise, which a packet to every node would delay. So its
+        heartbeat is only forwarded a moment later.
         """
         if me.membership is not MembershipState.SERVING or me.operating in ("", me.installed):
             return False
@@ -136,14 +145,11 @@ class Gossip:
         return all(heartbeats[name].installed == me.installed for name in self.roster.present)
 
     def registration_confirmed(self, now: float, asked_s: float) -> list[Effect]:
-        """Replace a later start of this node that others still show.
+        """Correct gossip that shows a later start of this node, after the store confirmed this one.
 
         Usually a later start means that another process has taken this node's place. But if the
-        store confirms this one afterwards, it has lost the later start, for example in a wipe.
-
-        Args:
-            now: the node's clock in seconds.
-            asked_s: when the confirmation was requested.
+        store confirms this process afterwards, it has lost the later start, for example in a wipe.
+        `asked_s` is when the confirmation was requested.
         """
         later, heard_s = self._later_start, self.later_start_heard_s
         if later is None or heard_s is None or asked_s < heard_s:  # mutant: later start
@@ -153,13 +159,13 @@ class Gossip:
         return self._surpass(now, later) if later.incarnation > self.me.incarnation else []
 
     def leave(self, now: float) -> list[Effect]:
-        """Say goodbye, because this node ends."""
+        """Tell the other nodes that this one is stopping, and end its gossip."""
         if self.me is None or self.me.condition is Condition.LEFT:
             return []
         self.me = replace(self.me, number=self.me.number + 1, condition=Condition.LEFT)
         goodbye = self._send_to_all((self.me,))
         # After a short life, nodes may know this one although their answers have not arrived.
-        known = {one.address for one in self.roster.heartbeats.values()}
+        known = {heartbeat.address for heartbeat in self.roster.heartbeats.values()}
         update = Update(self._id, self._digest, (self.me,))
         goodbye += [SendPacket(to, update) for to in self._greeted if to not in known]
         self.roster.update(self.me)
@@ -168,7 +174,7 @@ class Gossip:
         return goodbye
 
     def excluded(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
-        """Mark an excluded node as gone; if it is alive, it refutes that."""
+        """Mark an excluded node as gone in gossip. If it is still alive, it refutes that."""
         known = self.roster.heartbeats.get(node_id)
         if self.me is None or known is None or node_id == self.me.id:
             return []
@@ -178,20 +184,31 @@ class Gossip:
         return self._apply_heartbeats(now, (gone,), spreads=True)
 
     def forget_strangers(self, now: float, members: Container[str]) -> list[Effect]:
-        """Mark failed nodes as gone if they are no members, because their goodbye was lost."""
-        failed = (name for name, one in self.roster.not_alive.items() if one is Condition.FAILED)
+        """Mark unreachable nodes as gone if the store does not list them as members.
+
+        Their goodbye must have been lost.
+        """
+        failed = (
+            name for name, state in self.roster.not_alive.items() if state is Condition.FAILED
+        )
         gone = [self.roster.heartbeats[name] for name in failed if name not in members]
-        return [one for known in gone for one in self.excluded(now, known.id, known.incarnation)]
+        return [
+            effect for known in gone for effect in self.excluded(now, known.id, known.incarnation)
+        ]
 
     def ask_peers(self, node_id: str) -> list[Effect]:
-        """Ask the configured nodes for their record, before this one was ever admitted."""
+        """Ask the configured peers for the cluster record, while this node is not admitted."""
         question = Table(node_id, Digest(), (), None, self.config.address)
         return [SendPacket(to, question) for to in self.config.join if to != self.config.address]
 
     # --- records ----------------------------------------------------------------------------------
 
     def record_applied(self, now: float, record: ClusterRecord, *, master: bool) -> list[Effect]:
-        """Note that the node has applied a newer record; `master`: it was its own commit."""
+        """Note that the node has applied a newer cluster record.
+
+        `master` says that the node has committed it itself. Then it later sends the record by
+        gossip, too.
+        """
         self.record, self._record_s = record, now
         if not master or self.me is None:
             return []
@@ -203,33 +220,33 @@ class Gossip:
         self._heard = record.order
 
     def broadcast_record(self, now: float) -> list[Effect]:
-        """Send the record to relays, because publish/subscribe should have delivered it."""
+        """Send the master's new cluster record by gossip, in case publish/subscribe lost it."""
         waits = self._wait_if_heard(now)
         return waits or self._send_to_parts(relays(self._others), (), self.record)
 
     def _wait_if_heard(self, due_s: float) -> list[Effect]:
-        """Postpone the relay once if publish/subscribe has delivered the record, or a later one."""
+        """Postpone gossiping the cluster record once, if publish/subscribe has delivered it."""
         if self.record is None or self._heard < self.record.order:
             return []
         self._heard = (0, 0)
         return [self.timers.set(Timer.RECORD_RELAY, due_s + _HEARD_DELAY_S)]
 
     def relay_record(self, now: float, packet: Packet) -> list[Effect]:
-        """Forward a record that was new here, because others will not have it either."""
+        """Forward a cluster record that was new to this node, because others will lack it, too."""
         if not isinstance(packet, Update) or packet.record is None or self.me is None:
             return []
         self._queue.add_record(packet.record)
-        parts = self._parts_until(packet.relay_until)
-        return [*self._send_to_parts(parts, (), packet.record), *self._start_relaying(now)]
+        ranges = self._parts_until(packet.relay_until)
+        return [*self._send_to_parts(ranges, (), packet.record), *self._start_relaying(now)]
 
     # --- inputs -----------------------------------------------------------------------------------
 
     def receive(self, now: float, packet: Packet) -> list[Effect]:
-        """Handle a packet."""
+        """Handle a gossip packet from another node: apply its news, and answer if it asks."""
         if self.me is None or self.me.condition is Condition.LEFT or packet.sender == self.me.id:
             return []
         if self.record and packet.digest.generation not in ("", self.record.generation):
-            return []  # of another cluster with this name, which had the address of one of us
+            return []  # it is from another cluster with this name, which knew this address
         effects = self._receive_news(now, packet)
         if packet.sender in self.roster.heartbeats:
             self.detector.packet_received(now, packet.sender)
@@ -242,8 +259,8 @@ class Gossip:
                 effects += self._acknowledged(now, packet)
             case Update():
                 if packet.news:
-                    parts = self._parts_until(packet.relay_until)
-                    effects += self._send_to_parts(parts, packet.news, None)
+                    ranges = self._parts_until(packet.relay_until)
+                    effects += self._send_to_parts(ranges, packet.news, None)
             case Table():
                 if packet.answer_to:
                     effects.append(SendPacket(packet.answer_to, self._table()))
@@ -252,7 +269,7 @@ class Gossip:
         return effects
 
     def replied(self, now: float, reply: Reply) -> list[Effect]:
-        """Introduce this node to the members that the store has returned."""
+        """Start gossiping with the members whose addresses the store has returned."""
         if self.me is None:
             return []
         return self._introduce(self.discovery.found_addresses(now, reply))
@@ -260,7 +277,7 @@ class Gossip:
     def introduce_members(
         self, now: float, members: Mapping[str, Member], unverified_since_ms: int = 0
     ) -> list[Effect]:
-        """Introduce this node, the master, to some of the members that gossip does not know."""
+        """Let the master contact some of the store's members that its gossip does not know."""
         if self.me is None:
             return []
         unknown, silent = self.discovery.unknown_members(
@@ -271,7 +288,7 @@ class Gossip:
         return effects + self._apply_heartbeats(now, map(_assumed, silent), spreads=True)
 
     def probe(self, now: float) -> list[Effect]:
-        """Take the detector's next action."""
+        """Ping the next node, or suspect one that has not answered, when the probe timer fires."""
         effects: list[Effect] = []
         others = self._others
         action = self.detector.next_action(now, others)
@@ -339,7 +356,7 @@ class Gossip:
         return [*effects, *self._probe_timer()]
 
     def _synchronize(self, now: float, packet: Ping | Ack, address: str) -> list[Effect]:
-        """Compare digests, and send what the other node lacks."""
+        """Compare what another node knows with this one's knowledge, and send what it lacks."""
         theirs, record = packet.digest, self.record
         effects: list[Effect] = []
         if record is not None and now >= self._record_s + _SPREADING_S:
@@ -368,7 +385,7 @@ class Gossip:
     def _apply_heartbeats(
         self, now: float, news: Iterable[Heartbeat], *, spreads: bool
     ) -> list[Effect]:
-        """Update the roster; `spreads`: forward what is new."""
+        """Add received heartbeats to the known nodes; with `spreads`, forward the new ones."""
         effects: list[Effect] = []
         for heartbeat in news:
             if heartbeat.id == self._id:
@@ -397,7 +414,7 @@ class Gossip:
             self._gone_s[heartbeat.id] = now
 
     def _refute(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Refute an outdated or wrong heartbeat of this node with a higher number."""
+        """Answer a wrong heartbeat about this node, such as a suspicion, with a newer one."""
         assert self.me is not None
         if heartbeat.incarnation > self.me.incarnation:
             if self._later_start is None or supersedes(heartbeat, self._later_start):
@@ -416,7 +433,7 @@ class Gossip:
         return self._surpass(now, heartbeat)
 
     def _surpass(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Publish this node's state under numbers that replace `heartbeat` everywhere."""
+        """Gossip this node's state with a number high enough to replace `heartbeat` everywhere."""
         assert self.me is not None
         incarnation, number = heartbeat.incarnation, heartbeat.number + 1
         self.me = replace(self.me, incarnation=incarnation, number=number)
@@ -508,7 +525,7 @@ class Gossip:
         return tuple(known[node_id] for node_id in ids if node_id in known)
 
     def _piggybacked_news(self) -> tuple[Heartbeat, ...]:
-        """Return news to add to a packet that is sent anyway."""
+        """Take queued heartbeats to add to a ping or an answer that is sent anyway."""
         if not self._queue:
             return ()
         ids = self._queue.next_heartbeats()
@@ -532,7 +549,7 @@ class Gossip:
         return list(drawn)
 
     def _introduce(self, addresses: tuple[str, ...]) -> list[Effect]:
-        """Send the table to other addresses, and ask for theirs."""
+        """Send all known heartbeats to these addresses, and ask for theirs in return."""
         here = self.config.address
         table = self._table(answer_to=here)
         others = dict.fromkeys(address for address in addresses if address != here)
@@ -550,25 +567,25 @@ class Gossip:
         return self._send_to_parts(relays(others), news, None)
 
     def _parts_until(self, until: str) -> list[tuple[str, str]]:
-        """Divide the nodes that the sender of a packet has left to this one."""
+        """Split the nodes that a packet must be forwarded to into ranges, each with a relay."""
         return relays(self.roster.after(self._id, until)) if until and until != self._id else []
 
     def _send_to_parts(
         self,
-        parts: Iterable[tuple[str, str]],
+        ranges: Iterable[tuple[str, str]],
         news: tuple[Heartbeat, ...],
         record: ClusterRecord | None,
     ) -> list[Effect]:
-        """Send an update to the relay of each part; see `relays`."""
+        """Send an update to the first node of each range, which forwards it to the others."""
         known = self.roster.heartbeats
         return [
             SendPacket(known[relay].address, Update(self._id, self._digest, news, record, until))
-            for relay, until in parts
+            for relay, until in ranges
         ]
 
 
 def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecord | None:
-    """Return the record in a packet if it is newer than the known one."""
+    """Return the cluster record in a gossip packet, if it is newer than the known one."""
     record = packet.record if isinstance(packet, Update | Table) else None
     if record is None or known is None or record.generation != known.generation:
         return None
@@ -576,7 +593,10 @@ def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecor
 
 
 def _assumed(member: Member) -> Heartbeat:
-    """Return the heartbeat of a member that was never heard; its own ones have higher numbers."""
+    """Make up a heartbeat for a member that gossip has never heard, so that it is probed.
+
+    Its number is 0, so any real heartbeat replaces it.
+    """
     return Heartbeat(
         member.id,
         member.incarnation,
@@ -591,5 +611,8 @@ def _assumed(member: Member) -> Heartbeat:
 
 
 def _is_urgent(before: Heartbeat, after: Heartbeat) -> bool:
-    """True for any change but the operating version, which all nodes change simultaneously."""
+    """True if a change of this node's heartbeat should be sent to all nodes at once.
+
+    That holds for everything but the operating version, which all nodes change simultaneously.
+    """
     return replace(before, number=0, operating="") != replace(after, number=0, operating="")

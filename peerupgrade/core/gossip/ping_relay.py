@@ -10,17 +10,16 @@ _REQUESTS_MAX = 64
 
 @dataclass(slots=True)
 class PingRelay:
-    """The relayed pings that have not been answered."""
+    """The pings that this node has sent on behalf of others, and that await an answer."""
 
     _last_sequence: int = _OWN_SEQUENCE_MAX
     _requests: dict[int, tuple[str, int]] = field(default_factory=dict)
 
     def add(self, address: str, sequence: int) -> int:
-        """Remember a request, and return the number of the ping to send for it.
+        """Remember another node's request for a ping, and return the number of the ping to send.
 
-        Args:
-            address: of the node that has asked.
-            sequence: the number of its own ping.
+        `address` and `sequence` are those of the requesting node, and are needed to forward the
+        answer.
         """
         while len(self._requests) >= _REQUESTS_MAX:
             del self._requests[next(iter(self._requests))]
@@ -29,7 +28,10 @@ class PingRelay:
         return self._last_sequence
 
     def take(self, sequence: int) -> tuple[str, int] | None:
-        """Return address and number of the request that an answer belongs to; None: unknown."""
+        """Remove and return who asked for the answered ping: its address and sequence number.
+
+        The result is None if the ping is unknown.
+        """
         return self._requests.pop(sequence, None)
 
 

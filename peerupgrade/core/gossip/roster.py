@@ -15,7 +15,7 @@ _ABSENT = (Condition.FAILED, Condition.LEFT)
 
 
 def supersedes(new: Heartbeat, known: Heartbeat) -> bool:
-    """True if `new` replaces `known`, a heartbeat of the same node.
+    """True if `new` is newer gossip about a node than `known`, and so replaces it.
 
     A later incarnation or number is newer. With equal numbers, the worse condition counts, until
     the node refutes it with a higher number.
@@ -34,12 +34,14 @@ def is_present(heartbeat: Heartbeat) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Others(Sequence[str]):
-    """All present nodes except one, in order, beginning after it. Creating it copies nothing.
+    """A view of all reachable or suspected nodes but one, in a ring that begins after it.
+
+    Creating the view copies nothing.
 
     Attributes:
-        present: all present nodes, in order.
-        begin: index of the first one.
-        size: number of nodes.
+        present: The sorted names of all nodes that have not failed or left.
+        begin: The index in `present` of the first node of this view.
+        size: The number of nodes in this view.
     """
 
     present: tuple[str, ...]
@@ -64,20 +66,21 @@ class Others(Sequence[str]):
         if not isinstance(node_id, str):
             return False
         at = bisect_left(self.present, node_id)
-        found = at < len(self.present) and self.present[at] == node_id
-        return found and (self.size == len(self.present) or at != self.begin - 1)
+        is_listed = at < len(self.present) and self.present[at] == node_id
+        return is_listed and (self.size == len(self.present) or at != self.begin - 1)
 
 
 @dataclass(slots=True)
 class Roster:
-    """The latest heartbeat of each node.
+    """The latest gossiped state, or heartbeat, of each known node.
 
     Attributes:
-        heartbeats: by id.
-        present: ids of the present nodes, in order.
-        digest: hash of the present nodes' incarnations and numbers, independent of their order. It
-            is equal on two nodes that know the same.
-        not_alive: the condition of each node that is not alive. It is replaced, never changed.
+        heartbeats: The heartbeats by the name of their node.
+        present: The sorted names of the nodes that have not failed or left.
+        digest: A hash of the present nodes' incarnations and numbers, independent of their order.
+            It is equal on two nodes that know the same.
+        not_alive: The condition of each node that is not alive. This mapping is replaced, never
+            changed.
     """
 
     heartbeats: MutableMapping[str, Heartbeat] = field(default_factory=dict)
@@ -90,7 +93,7 @@ class Roster:
         return Roster(dict(self.heartbeats), self.present, self.digest, self.not_alive)
 
     def update(self, heartbeat: Heartbeat) -> bool:
-        """Add a heartbeat; return False if it is not new.
+        """Store a node's heartbeat; return False if it is not newer than the known one.
 
         An unknown node that has already failed or left is ignored. Otherwise it would keep
         returning from nodes that have not forgotten it yet.
@@ -104,18 +107,18 @@ class Roster:
         return True
 
     def forget(self, node_id: str) -> None:
-        """Remove a node."""
+        """Forget everything that gossip knows about a node."""
         self._replace(node_id, self.heartbeats.get(node_id), None)
 
     def after(self, node_id: str, until: str) -> tuple[str, ...]:
-        """Return the ids after `node_id` up to `until`, in circular order."""
+        """Return the names of present nodes after `node_id` up to `until`, wrapping around."""
         first, last = bisect_right(self.present, node_id), bisect_right(self.present, until)
         if first <= last and node_id < until:
             return self.present[first:last]
         return self.present[first:] + self.present[:last]
 
     def others(self, node_id: str) -> Others:
-        """Return all other present nodes, beginning with the next id."""
+        """Return all other nodes that have not failed or left, beginning with the next name."""
         at = bisect_left(self.present, node_id)
         here = at < len(self.present) and self.present[at] == node_id
         return Others(self.present, at + here, len(self.present) - here)

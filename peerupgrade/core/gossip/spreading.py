@@ -4,6 +4,9 @@ Theory of operation: the source of a change sends it to all nodes at once, in a 
 through relays that forward it to a part each. Some of these packets are lost. So every node also
 forwards news a few times to random nodes. The cost per change and node is constant. Whatever is
 still missing shows in the digests of the next pings.
+
+The forwarding is the infection-style dissemination of SWIM, which also adds news to pings. SWIM has
+no direct broadcast, and its number of copies grows with the size of the cluster.
 """
 
 from __future__ import annotations
@@ -21,7 +24,10 @@ _RELAYS = 8
 
 @dataclass(slots=True)
 class Queue:
-    """News to forward. A newer heartbeat of a node replaces the older one."""
+    """The news that this node still has to forward by gossip, and how often.
+
+    A newer heartbeat of a node replaces the older one.
+    """
 
     _copies: dict[str, int] = field(default_factory=dict)  # id -> remaining transmissions
     _record: ClusterRecord | None = None
@@ -36,18 +42,18 @@ class Queue:
         return Queue(dict(self._copies), self._record, self._record_copies)
 
     def add(self, node_id: str, others: int) -> None:
-        """Forward the heartbeat of this node. `others`: number of nodes that can receive it."""
+        """Queue a node's heartbeat for forwarding; `others` is the number of possible receivers."""
         self._copies[node_id] = min(COPIES, others)
 
     def add_record(self, record: ClusterRecord) -> None:
-        """Forward the record."""
+        """Queue a cluster record for forwarding by gossip."""
         self._record, self._record_copies = record, COPIES
 
     def take(self, times: int) -> tuple[list[str], ClusterRecord | None]:
-        """Return the news for the next packet, least forwarded first.
+        """Take the news for the next gossip packet, the least forwarded first.
 
         Args:
-            times: number of nodes that the packet is sent to.
+            times: The number of nodes that the packet is sent to.
 
         Returns:
             Ids of the nodes whose heartbeats to include, and the record if it is included, too.
@@ -59,7 +65,7 @@ class Queue:
         return first, record
 
     def count_sent(self, node_ids: Sequence[str], times: int = 1) -> None:
-        """Decrement the remaining transmissions."""
+        """Note that the heartbeats of these nodes were sent, and drop those sent often enough."""
         for node_id in node_ids:
             left = self._copies.get(node_id, 0) - times
             if left > 0:
@@ -75,13 +81,16 @@ class Queue:
 
 
 def relays(ids: Sequence[str]) -> list[tuple[str, str]]:
-    """Divide nodes into parts; return the first node of each, and the last it forwards to."""
+    """Split nodes into up to eight ranges, and return the first and last name of each.
+
+    The first node of a range is its relay, which forwards a packet to the others.
+    """
     if not ids:
         return []
     size, more = divmod(len(ids), _RELAYS)
-    parts, at = [], 0
+    ranges, at = [], 0
     for number in range(min(_RELAYS, len(ids))):
         end = at + size + (number < more)
-        parts.append((ids[at], ids[end - 1]))
+        ranges.append((ids[at], ids[end - 1]))
         at = end
-    return parts
+    return ranges

@@ -16,12 +16,12 @@ _UNREACHABLE = (Condition.SUSPECT, Condition.FAILED)
 
 
 class Sighting(Struct, frozen=True):
-    """What is known about one node.
+    """What gossip knows about one node.
 
     Attributes:
-        heartbeat: the latest one.
-        last_contact_s: seconds since its last packet; None: there was no direct contact.
-        rtt_s: its average round-trip time; None: not measured.
+        heartbeat: The latest state that was gossiped about the node.
+        last_contact_s: The seconds since its last packet; None if there was no direct contact.
+        rtt_s: Its average round-trip time; None if that was not measured.
     """
 
     heartbeat: Heartbeat
@@ -33,10 +33,10 @@ class GossipView(Struct, frozen=True):
     """All nodes that one node knows by gossip, including itself once it was admitted.
 
     Attributes:
-        observer: id of that node.
-        address: `host:port` of its gossip.
-        sightings: by id.
-        not_alive: the condition of each of them that is not alive.
+        observer: The name of the node whose knowledge this is.
+        address: The `host:port` of its gossip.
+        sightings: What it knows about each node, by name.
+        not_alive: The condition of each node that is not alive.
     """
 
     observer: str
@@ -55,21 +55,21 @@ class GossipView(Struct, frozen=True):
         return _ids(self.not_alive, Condition.FAILED)
 
     def is_alive(self, node_id: str) -> bool:
-        """True if a node answers, or did a moment ago, as while it is restarted."""
+        """True if a node answers gossip, or did in the last seconds, as during a restart."""
         if node_id not in self.not_alive:
             return node_id in self.sightings
         last_contact_s = self.sightings[node_id].last_contact_s
         return last_contact_s is not None and last_contact_s < _MOMENT_S
 
     def unreachable_since_ms(self, node_id: str, now_ms: int) -> int:
-        """Return the last contact with an unreachable node; 0: it is reachable, or unknown."""
+        """Return when an unreachable node was last heard; 0 if it is reachable or never was."""
         if self.not_alive.get(node_id) not in _UNREACHABLE:
             return 0
         last_contact_s = self.sightings[node_id].last_contact_s
         return 0 if last_contact_s is None else now_ms - round(last_contact_s * 1000)
 
     def evidence(self, node_id: str) -> str:
-        """Describe what is wrong with a node; "" if it is alive."""
+        """Describe for operators why gossip misses a node; "" if the node is alive."""
         known = self.sightings.get(node_id)
         if node_id == self.observer or (known and known.heartbeat.condition is Condition.ALIVE):
             return ""
@@ -100,14 +100,14 @@ def _ids(not_alive: Mapping[str, Condition], *wanted: Condition) -> frozenset[st
 
 
 def observe(observer: str, gossip: Gossip, now: float) -> GossipView:
-    """Return what a node knows by gossip; `now`: its own clock."""
+    """Return what the node `observer` knows by gossip; `now` is the time on its own clock."""
     sightings = _Sightings(dict(gossip.roster.heartbeats), dict(gossip.detector.contacts), now)
     return GossipView(observer, gossip.config.address, sightings, gossip.roster.not_alive)
 
 
 @dataclass(frozen=True, slots=True)
 class _Sightings(Mapping[str, Sighting]):
-    """Makes each sighting when it is read: a scrape needs few of thousands."""
+    """What gossip knows about each node, computed on access because metrics need only a few."""
 
     heartbeats: Mapping[str, Heartbeat]
     contacts: Mapping[str, Contact]
