@@ -11,7 +11,7 @@ begins, so the next master can continue at any point.
     raised     acting := target; every member switches
     settled    every serving member has confirmed
     audited    the replicas have all converted data
-    converted  no older record is left and the migrations have succeeded; data version := target
+    converted  no older document is left and the migrations have succeeded; data version := target
     completed  every member has the acting version installed, and nothing is left to do
 
 Between upgrades, the level of the protocol rises as well (see `level`).
@@ -74,7 +74,7 @@ from peerupgrade.wording.described import Described
 
 
 class DecisionKind(Described):
-    """The purpose of a commit."""
+    """The kind of a decision that the master commits, as the history shows it."""
 
     VERIFIED = "verified", "The store was compared with what the members have persisted."
     FORMED = "formed", "The cluster has chosen its first acting version."
@@ -135,13 +135,13 @@ class DecisionKind(Described):
 
 
 class Decision(Struct, frozen=True):
-    """A record to commit.
+    """A decision of the master: the new cluster record to commit, and why.
 
     Attributes:
-        inputs: what the decision was made from, for the history.
-        proves_data: whether the commit, once durable, proves that the replicas have all converted
+        inputs: What the decision was made from, for the history.
+        proves_data: Whether the commit, once durable, proves that the replicas have all converted
             data.
-        needs_partitions: whether the replicas of all partitions must have everything first.
+        needs_partitions: Whether the replicas of all partitions must have everything first.
     """
 
     kind: DecisionKind
@@ -152,17 +152,19 @@ class Decision(Struct, frozen=True):
 
 
 class MasterKnowledge(Struct, frozen=True):
-    """What the master knows beyond the snapshot.
+    """What the master knows in addition to the snapshot of the store.
 
     Attributes:
-        durable: the replicas have confirmed everything written so far.
-        hooks: the application has hooks that must succeed first.
-        hooks_done: the hooks that have succeeded in this mastership.
-        data_read: the snapshot's counters of shared data were read after all members had settled.
-        audited: collections in which a complete scan since then has found no older record.
-        data_durable: the replicas have everything that was written until the end of these scans.
-        moved: all records have left the previous layout.
-        since_ms: the store's clock when this mastership first read it.
+        durable: Whether the replicas have confirmed everything written so far.
+        hooks: Whether the application has hooks that must succeed first.
+        hooks_done: The hooks that have succeeded in this mastership.
+        data_read: Whether the snapshot's counters of shared data were read after all members had
+            settled.
+        audited: The collections in which a complete scan since then has found no older document.
+        data_durable: Whether the replicas have everything that was written until the end of these
+            scans.
+        moved: Whether all documents have left the previous layout of partitions.
+        since_ms: The time on the store's clock when this mastership first read it.
     """
 
     durable: bool = True
@@ -176,12 +178,9 @@ class MasterKnowledge(Struct, frozen=True):
 
 
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
-    """Return the next decision, or None if something blocks it; see `blockers`.
+    """Return the master's next change of the cluster's versions; None if none is possible.
 
-    Args:
-        snapshot: of the store.
-        now_ms: the store's clock.
-        knowledge: of this mastership.
+    `blockers` explains what it waits for. `now_ms` is the time on the store's clock.
     """
     record = snapshot.record
     if record is None:
@@ -198,7 +197,8 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
     change = _track_bake(snapshot, record, now_ms, knowledge)
     if change is None and record.repartition:
         change = _continue_repartition(snapshot, record, knowledge)
-    if change is not None or record.is_closed:  # writes wait for it
+    # Writers wait while it is closed, so nothing else comes first.
+    if change is not None or record.is_closed:
         return change
     if record.downgrade is not None:
         return _continue_downgrade(snapshot, record, now_ms, knowledge)
@@ -242,9 +242,9 @@ def _continue_downgrade(
     """Begin the next phase of a requested downgrade, or refuse it."""
     assert record.downgrade is not None
     target = record.downgrade.version
-    found = obstacles(snapshot, target)
-    if found:
-        why = "; ".join(obstacle.evidence for obstacle in found)
+    hindrances = obstacles(snapshot, target)
+    if hindrances:
+        why = "; ".join(obstacle.evidence for obstacle in hindrances)
         return Decision(DecisionKind.DOWNGRADE_REFUSED, refuse_downgrade(record, why, now_ms), why)
     if not record.downgrade.formats_enforced:
         return Decision(
@@ -254,6 +254,7 @@ def _continue_downgrade(
         )
     if snapshot.missing_partitions:  # they may have newer records; mutant: R38 downgrade
         return None
+    # A failover could otherwise bring back a newer document that was deleted (R27).
     if not knowledge.durable:  # mutant: R27d
         why = "the replicas have not confirmed that newer formats are refused"
         return Decision(DecisionKind.DOWNGRADE_REFUSED, refuse_downgrade(record, why, now_ms), why)
@@ -263,7 +264,7 @@ def _continue_downgrade(
 def _continue_repartition(
     snapshot: Snapshot, record: ClusterRecord, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Begin the next phase towards another number of partitions (R39)."""
+    """Return the master's next decision in a change of the number of partitions (R39)."""
     if record.is_moving:
         if not knowledge.moved:  # mutant: R39 complete
             return None
@@ -280,7 +281,10 @@ def _continue_repartition(
 
 
 def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
-    """Return the record without what the lost writes may have made untrue."""
+    """Return the cluster record for a store that is trusted again after it may have lost writes.
+
+    Whatever the lost writes may have made untrue is reset, such as a running bake time.
+    """
     if record.bake is not None:  # R50: it may have lost a member with an older release
         record = replace(record, bake=None)
     # mutant: R13v
@@ -291,7 +295,7 @@ def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     requested = record.downgrade
     if requested is None:
         return record
-    # A newer record may have been deleted, so the formats are checked again.
+    # A newer document may have been deleted, so the formats are checked again.
     return replace(record, downgrade=replace(requested, formats_enforced=False))
 
 
@@ -316,6 +320,8 @@ def _begin_raise(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decis
     if is_raise_blocked(snapshot, now_ms):
         return None
     floor = with_announced_hooks(replace(record, floor=target), snapshot)
+    # The floor rises first, so that older releases stay out even if a failover loses the raise
+    # (R27).
     return Decision(DecisionKind.FLOOR, floor, _inputs(snapshot))  # mutant: R27b
 
 
@@ -331,7 +337,7 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
 def _continue_raise(
     snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Continue a raise whose admission floor is set, or withdraw the floor."""
+    """Take the next step of a raise that has begun, or give it up if it is no longer possible."""
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
     if lowest is None or lowest < target or is_held:
@@ -358,7 +364,10 @@ def _continue_raise(
 
 
 def _withdraw_floor(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
-    """Give up a raise; the provisional behaviour must end before older nodes are admitted (R37)."""
+    """Give up a raise, so that older releases may join again.
+
+    If a probation is running, every node must end its provisional behaviour first (R37).
+    """
     if record.probation is not None:
         return Decision(
             DecisionKind.PROBATION_WITHDRAWN, withdraw_probation(record), _inputs(snapshot)
@@ -388,7 +397,7 @@ def _after_raise(
         settled = replace(record, settled_revision=record.raised_revision, downgraded_from=None)
         return Decision(DecisionKind.SETTLED, settled)
     if record.data != record.acting:
-        # The commit need not check this again (R2): the number of older records only falls (R8).
+        # The commit need not check this again (R2), because older documents only get fewer (R8).
         if not knowledge.data_read or conversion_blockers(snapshot, now_ms, knowledge.audited):
             return None
         if knowledge.hooks and knowledge.hooks_done != record.job:

@@ -50,12 +50,10 @@ _bake_ms = attrgetter("bake_ms")
 
 
 def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | None:
-    """Return the bake that the record should have; None if there should be none.
+    """Return the bake time that the cluster record should have now; None if there is none.
 
-    Args:
-        snapshot: The current state. The cluster must have an acting version.
-        now_ms: The time on the store's clock.
-        since_ms: The time at which this master first read the store.
+    `now_ms` is the time on the store's clock, and `since_ms` is when this master first read the
+    store.
     """
     record, target = snapshot.record, _baked_version(snapshot)
     if record.is_raising:
@@ -74,12 +72,15 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | Non
 
 
 def bake_passes_at_ms(bake: Bake, since_ms: int) -> int:
-    """Return when a master that has read the store since `since_ms` may end the bake."""
+    """Return when a bake time may end, for a master that first read the store at `since_ms`.
+
+    A new master waits a few seconds, because an older release may be about to join.
+    """
     return max(bake.ends_at_ms, since_ms + min(_GRACE_MS, bake.ends_at_ms - bake.began_at_ms))
 
 
 def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
-    """Yield the bake time that a raise must wait for, if there is one."""
+    """Yield a blocker while a raise must wait for the members to run the release longer."""
     record, target = snapshot.record, _baked_version(snapshot)
     if record is None or target is None or record.is_raising:
         return
@@ -89,7 +90,7 @@ def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
 
 
 def _baked_version(snapshot: Snapshot) -> Version | None:
-    """Return the next acting version if a member asks for a bake time before it."""
+    """Return the next acting version, if a member asks for a waiting time before it."""
     record, installed = snapshot.record, groups.by_installed(snapshot)
     if record is None or record.acting is None or not installed:
         return None
@@ -112,7 +113,7 @@ def _is_not_ready(member: Member) -> bool:
 
 
 class EndBake(Struct, frozen=True):
-    """Command to let the acting version rise before the bake time is over."""
+    """The command to let the acting version rise before the waiting time is over."""
 
     by: str
     reason: str = ""
@@ -122,7 +123,7 @@ def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
     """Return the request to the store that ends the bake time.
 
     Raises:
-        RefusedError: no bake time is running.
+        RefusedError: No bake time is running.
     """
     record = snapshot.record
     if record is None or record.bake is None:

@@ -52,13 +52,16 @@ _RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed sw
 
 
 def lowest_installed(snapshot: Snapshot) -> Version | None:
-    """Return the lowest installed version of all members, reachable or not: the next acting one."""
+    """Return the lowest installed version of all members, whether reachable or not.
+
+    That is the version to which the acting version rises next.
+    """
     installed = groups.by_installed(snapshot)
     return installed[0][0] if installed else None
 
 
 def highest_installed(snapshot: Snapshot) -> Version | None:
-    """Return the version that the upgrade leads to."""
+    """Return the newest version that any member has installed, which an upgrade leads to."""
     installed = groups.by_installed(snapshot)
     return installed[-1][0] if installed else None
 
@@ -74,8 +77,8 @@ def raise_blockers(
 ) -> list[Blocker]:
     """Return everything that blocks a raise of the acting version.
 
-    The list is also empty if there is nothing to raise to: compare `lowest_installed` with the
-    acting version. `excused` names members that are not shown for being away.
+    The list is also empty if there is nothing to raise to; compare `lowest_installed` with the
+    acting version to find out. The members in `excused` are left out if they are away.
     """
     away = groups.by_membership(snapshot).get(MembershipState.AWAY, frozenset())
     shown = groups.by_name(snapshot, blocking_names(snapshot) - (away & excused))
@@ -84,12 +87,12 @@ def raise_blockers(
 
 @once_for_each
 def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List the members that block a raise or its settling, by name."""
+    """List the members that delay a raise, or have not confirmed the last one, by name."""
     return groups.by_name(snapshot, blocking_names(snapshot))
 
 
 def blocking_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members that block a raise or its settling."""
+    """Return the names of the members that delay a raise, or have not confirmed the last one."""
     if not is_formed(snapshot):
         return frozenset()
     record = groups.record_without_turns(snapshot)
@@ -107,7 +110,10 @@ def _is_blocking(record: FormedRecord, target: Version | None, member: Member) -
 
 
 def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
-    """Return the version that the cluster rises to next, if it is above the acting version."""
+    """Return the candidate for the next acting version; None if there are no members.
+
+    A raise is due only if the result is above the acting version.
+    """
     if record.is_raising:
         return record.floor
     lowest = lowest_installed(snapshot)
@@ -117,7 +123,7 @@ def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
 
 
 def is_switch_refused(snapshot: Snapshot) -> bool:
-    """True if a program has failed to switch in a downgrade, and the cluster could return (R47)."""
+    """True if a program has failed to switch in a downgrade, which may then be undone (R47)."""
     record = snapshot.record
     return record is not None and any(
         _refuses_downgrade(snapshot, record, member) for member in _blocking_members(snapshot)
@@ -141,7 +147,10 @@ def _has_failed_to_switch(member: Member) -> bool:
 
 
 def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
-    """True if a member must still confirm the acting version, or nobody holds back its raise."""
+    """True if members have yet to confirm the acting version, or a raise is expected soon.
+
+    A raise is expected if all have a newer release, and no hold, freeze or rollout delays it.
+    """
     record = snapshot.record
     if record is None or record.acting is None:
         return False
@@ -154,8 +163,9 @@ def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
     record, candidates = snapshot.record, snapshot.members.values()
     if record is None or record.downgraded_from is None:
         return any(_raise_blockers(snapshot, now_ms, candidates))
+    # A member whose program refuses the downgrade must not block the return from it (R47).
     # mutant: R47
-    refusing = {one.id for one in candidates if _refuses_downgrade(snapshot, record, one)}
+    refusing = {member.id for member in candidates if _refuses_downgrade(snapshot, record, member)}
     return any(
         blocker.code is not members.callback_failed.code or blocker.subject not in refusing
         for blocker in _raise_blockers(snapshot, now_ms, candidates)
@@ -165,7 +175,7 @@ def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
 def _raise_blockers(
     snapshot: Snapshot, now_ms: int, candidates: Collection[Member]
 ) -> Iterator[Blocker]:
-    """Yield what blocks a raise; `candidates`: all members that may, in any order."""
+    """Yield what blocks a raise. `candidates` must include every member that may block it."""
     if not is_formed(snapshot):
         yield from forming_blockers(snapshot, now_ms)
         return
@@ -188,7 +198,10 @@ def _raise_blockers(
 
 
 def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
-    """Yield what people have set against a raise; a floor that has risen is withdrawn for it."""
+    """Yield the hold, the freeze and the rollout that keep the acting version from rising.
+
+    For any of these, the master also gives up a raise that has already begun.
+    """
     if record.hold is not None and not hold_ended(record, now_ms):
         yield cluster.hold(record)
     freeze = record.freeze_at(now_ms)
@@ -200,7 +213,9 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
 
 
 def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
-    """Yield the node upgrades whose checks begin only when they have ended (R46).
+    """Yield a blocker for each serving node whose upgrade has not ended yet (R46).
+
+    Its checks begin only afterwards, and after a raise it would be too late to roll it back.
 
     A member on standby is left out, because its release may be waiting for this very raise.
     """
@@ -214,14 +229,15 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
 
 
 def _member_blockers(member: Member, record: FormedRecord, target: Version | None) -> list[Blocker]:
-    found = []
+    blockers = []
+    # A member that is away may return with an older release, which a raise would lock out.
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
-        found.append(members.away(member))
+        blockers.append(members.away(member))
     elif must_acknowledge(record, member):
-        found.append(members.unresponsive(record, member))
+        blockers.append(members.unresponsive(record, member))
     if target is not None and _needs_newer(member, record, target):
-        found.append(members.lowest_supported(member, target))
-    return found
+        blockers.append(members.lowest_supported(member, target))
+    return blockers
 
 
 def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -> bool:
@@ -231,12 +247,12 @@ def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -
 
 
 def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
-    """True if a raise cannot continue before the member has acknowledged its floor."""
+    """True if a raise waits for this member to acknowledge that it has begun (R19)."""
     return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
 def program_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return members whose installed version is not running, or not long enough yet (R33)."""
+    """Return a blocker for each member whose program is not known to be healthy (R33)."""
     return list(_program_blockers(_blocking_members(snapshot)))
 
 
@@ -249,7 +265,7 @@ def _has_unhealthy_program(member: Member) -> bool:
 
 
 def settle_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return serving members that have not confirmed the acting version (R13)."""
+    """Return a blocker for each serving member that has not confirmed the acting version (R13)."""
     return list(_settle_blockers(snapshot, _blocking_members(snapshot)))
 
 
@@ -259,12 +275,12 @@ def has_settled(snapshot: Snapshot) -> bool:
 
 
 def unconfirmed_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members in `settle_blockers`."""
+    """Return the names of the serving members that have not confirmed the acting version."""
     return groups.names_where(snapshot, must_confirm, groups.record_without_turns(snapshot))
 
 
 def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterator[Blocker]:
-    """Yield what `settle_blockers` returns; `candidates`: all members that may block."""
+    """Yield a blocker for each of the candidates that has yet to confirm the acting version."""
     record = snapshot.record
     if record is None or record.acting is None:
         return
@@ -282,12 +298,12 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
 
 
 def must_confirm(record: ClusterRecord, member: Member) -> bool:
-    """True if the acting version cannot settle before the member has confirmed it."""
+    """True if the cluster waits for this member to confirm the acting version (R13)."""
     if member.operating_revision >= record.raised_revision:  # mutant: R13
         return False
     if member.membership is not MembershipState.SERVING:
         return False  # it receives the acting version when it is admitted again
-    # After lost writes, it may wait until this record's data has been converted.
+    # After lost writes, a member may be unable to operate until the data has been converted again.
     # mutant: R13w
     waits = member.operating is None and record.data is not None and member.lowest > record.data
     return not waits
@@ -305,34 +321,35 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
 def conversion_blockers(
     snapshot: Snapshot, now_ms: int, audited: AbstractSet[str] = frozenset()
 ) -> list[Blocker]:
-    """Return what blocks the data version after a raise has settled.
+    """Return what keeps the data version from rising after all members have switched.
 
     Args:
-        snapshot: of the store, read after the raise had settled. From then on, the number of
-            records in older formats only falls.
-        now_ms: the store's clock.
-        audited: collections, or parts of them, in which a complete scan has found no older record.
+        snapshot: The state, read after the raise had settled. From then on, the number of documents
+            in older formats only falls.
+        now_ms: The time on the store's clock.
+        audited: The collections, or parts of them, in which a complete scan has found no older
+            document.
     """
     record = snapshot.record
     if record is None:
         return []
     if record.repartition is not None:
         return repartition_blockers(snapshot)
-    found = partition_blockers(snapshot)  # mutant: R38 missing
+    blockers = partition_blockers(snapshot)  # mutant: R38 missing
     for collection in conversion_progress(snapshot, now_ms):
         if not collection.target:
-            found.append(data.no_codec(collection, record))
+            blockers.append(data.no_codec(collection, record))
             continue
         if collection.left:
-            found.append(data.records_left(collection, record))
+            blockers.append(data.records_left(collection, record))
         elif not collection.view.parked and not audited >= set(collection.parts):  # mutant: R28d
-            found.append(data.scan_pending(collection, record))
-        found += data.parked(collection)
-    return found
+            blockers.append(data.scan_pending(collection, record))
+        blockers += data.parked(collection)
+    return blockers
 
 
 def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return what the next phase of a repartition waits for (R39)."""
+    """Return what a change of the number of partitions waits for (R39)."""
     record = snapshot.record
     change = record.repartition if record is not None else None
     if record is None or change is None:
@@ -345,27 +362,27 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
         for member in members_by_name(snapshot)
         if member.membership is MembershipState.SERVING
         and member.acknowledged_revision < change.revision
-        and not record.is_closed  # then they have, and may have restarted
+        and not record.is_closed  # once writes are closed, all have acknowledged it
     ]
 
 
 def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return the application's hooks that are due and have not succeeded."""
+    """Return a blocker for each of the program's hooks that is due and has not succeeded."""
     record, begun = snapshot.record, hook_progress(snapshot, now_ms)
     if record is None or record.job is None:
         return []
     wanted = due_hooks(snapshot)
     able = members_with_hooks(snapshot, wanted)
-    found = [data.hook_pending(hook, record, able) for hook in begun if not hook.state.finished]
-    found += [
+    blockers = [data.hook_pending(hook, record, able) for hook in begun if not hook.state.finished]
+    blockers += [
         data.hooks_not_begun(record.job.phase, version, record, able)
         for version in sorted(wanted - {hook.state.version for hook in begun})
     ]
-    return data.hooks_paused(found, record) if record.is_job_paused else found
+    return data.hooks_paused(blockers, record) if record.is_job_paused else blockers
 
 
 def hold_ended(record: ClusterRecord, now_ms: int) -> bool:
-    """True if the hold has an end and it has passed."""
+    """True if an operator's hold of the acting version has a time limit that has passed."""
     return record.hold is not None and 0 < record.hold.until_ms <= now_ms
 
 
@@ -380,17 +397,17 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
         return [cluster.forming(record, len(snapshot.members))]
     if now_ms < snapshot.quarantine_until_ms:
         return [cluster.empty_store(record, _quarantine_left_s(snapshot, now_ms))]
-    formats, found = stored_formats(snapshot), partition_blockers(snapshot)
+    formats, blockers = stored_formats(snapshot), partition_blockers(snapshot)
     for member in members_by_name(snapshot) if formats else []:
         if member.lowest > formats[0]:
-            found.append(data.too_old(member.id, member.lowest, formats[0]))
+            blockers.append(data.too_old(member.id, member.lowest, formats[0]))
         if member.installed < formats[-1]:  # mutant: R38 formed
-            found.append(data.too_new(member.id, member.installed, formats[-1]))
-    return found
+            blockers.append(data.too_new(member.id, member.installed, formats[-1]))
+    return blockers
 
 
 def partition_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return the partitions whose shared data is unknown; consecutive ones are one blocker."""
+    """Return a blocker for each run of consecutive partitions that could not be read."""
     series: list[list[int]] = []
     for partition in snapshot.missing_partitions:
         if series and series[-1][1] == partition - 1:
@@ -402,28 +419,29 @@ def partition_blockers(snapshot: Snapshot) -> list[Blocker]:
 
 
 def stored_formats(snapshot: Snapshot) -> list[Version]:
-    """Return the formats of all records, the oldest first.
+    """Return the formats of all documents of shared data, the oldest first.
 
-    A new cluster can have records: partitions keep them when its own store has lost everything.
+    Even a new cluster can have documents, because partitions keep them when its own store has lost
+    everything.
     """
     scheme = snapshot.record.scheme if snapshot.record is not None else ""
     formats = {format_ for view in snapshot.collections.values() for format_ in view.counts}
-    return sorted(filter(None, (format_version(scheme, one) for one in formats)))
+    return sorted(filter(None, (format_version(scheme, name) for name in formats)))
 
 
 def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return what prevents a store with a changed identity from being trusted again (R16)."""
+    """Return what keeps a store that may have lost writes from being trusted again (R16)."""
     if snapshot.record is None or snapshot.verified:
         return []
-    found = []
+    blockers = []
     if now_ms < snapshot.quarantine_until_ms:
-        found.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
+        blockers.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
     for member in members_by_name(snapshot):
         serves = member.membership is MembershipState.SERVING  # others must be admitted anyway
         attached = member.verification == snapshot.quarantine_until_ms
         if serves and not attached and not member.has_lease_ended(now_ms):  # mutant: R16b
-            found.append(members.not_attached(member, snapshot.unverified_since_ms))
-    return found
+            blockers.append(members.not_attached(member, snapshot.unverified_since_ms))
+    return blockers
 
 
 def _quarantine_left_s(snapshot: Snapshot, now_ms: int) -> int:
@@ -431,39 +449,39 @@ def _quarantine_left_s(snapshot: Snapshot, now_ms: int) -> int:
 
 
 def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset()) -> list[Blocker]:
-    """Return members whose installed version keeps the upgrade from completing.
+    """Return a blocker for each member whose release keeps the upgrade from completing.
 
-    `expected` names those that are not shown for having an older version than others.
+    The members in `expected` are not reported for having an older version than others.
     """
     record, highest = snapshot.record, highest_installed(snapshot)
     if not has_formed(record) or highest is None:
         return []
-    last, found = record.rollout_end, []
+    last, blockers = record.rollout_end, []
     skipped = set(
         last.skipped if last is not None and last.phase is RolloutPhase.ROLLING_BACK else ()
     )
     installed = groups.by_installed(snapshot)
-    older = frozenset[str]().union(*(names for one, names in installed if one < highest))
+    older = frozenset[str]().union(*(names for version, names in installed if version < highest))
     left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
     older -= expected
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     for member in groups.by_name(snapshot, older | standby):
         if is_below_acting(record, member):
-            found.append(members.below_acting(record, member))
+            blockers.append(members.below_acting(record, member))
         elif member.id in older:
             since_ms = record.upgrade.started_at_ms if record.upgrade else 0
             since_ms = since_ms or member.changed_at_ms
             was_downgrade = last is not None and last.kind is RolloutKind.DOWNGRADE
             downgraded = was_downgrade and last is not None and member.installed == last.version
-            found.append(
+            blockers.append(
                 members.older_version(
                     member, highest, since_ms, left_out, was_downgraded=downgraded
                 )
             )
         oldest = min(record.acting, record.data)
         if member.membership is MembershipState.STANDBY and member.lowest > oldest:
-            found.append(members.too_new(record, member))
-    return found
+            blockers.append(members.too_new(record, member))
+    return blockers
 
 
 def all_blockers(
@@ -472,10 +490,10 @@ def all_blockers(
     expected: AbstractSet[str] = frozenset(),
     excused: AbstractSet[str] = frozenset(),
 ) -> list[Blocker]:
-    """Return every blocker in the store's state except those of a rollout; see `explain/why`.
+    """Return everything that keeps an upgrade from finishing, except a rollout's own reasons.
 
-    The list is empty if nothing is unfinished. `expected`: as for `version_blockers`; `excused`:
-    as for `raise_blockers`.
+    `explain/why` adds those. The list is empty if nothing is unfinished. The members in `expected`
+    are not reported for having an older version, nor those in `excused` for being away.
     """
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:

@@ -24,11 +24,11 @@ from peerupgrade.core.raising.level import level_laggards
 
 
 def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
-    """Return members that must all report before `next_decision` can return anything.
+    """Return the members that must all report before the master can decide anything.
 
     Returns:
-        Their ids. Empty: no particular member, because no upgrade is in progress. None: any change
-            may lead to a decision.
+        Their names. The set is empty if no upgrade is in progress, so that no particular member is
+        awaited. None means that any change may lead to a decision.
     """
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:
@@ -53,34 +53,41 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
 def answering_members(
     snapshot: Snapshot, acknowledged: Iterable[FloorAcknowledged]
 ) -> frozenset[str] | None:
-    """Return `awaited_members` just after a floor or a raise, without looking for other blockers.
+    """Return the members that must answer a commit that began or made a raise.
 
-    Args:
-        snapshot: with the new record.
-        acknowledged: what has arrived before the reply to its commit.
+    This is a cheap form of `awaited_members`, which looks for no other blockers. `snapshot` has the
+    new record, and `acknowledged` is what has arrived before the reply to its commit. None means
+    that any change may lead to a decision.
     """
     record = snapshot.record
     if not has_formed(record) or record.rollout or record.repartition:
         return None
     must_answer = must_acknowledge if record.is_raising else must_confirm
-    names = frozenset([name for name, one in snapshot.members.items() if must_answer(record, one)])
+    names = frozenset(
+        [name for name, member in snapshot.members.items() if must_answer(record, member)]
+    )
     floor = (record.epoch, record.floor_revision) if record.is_raising else None
-    early = [one.id for one in acknowledged if (one.epoch, one.floor_revision) == floor]
+    early = [
+        early_ack.id
+        for early_ack in acknowledged
+        if (early_ack.epoch, early_ack.floor_revision) == floor
+    ]
     return names.difference(early) or None
 
 
 def still_awaited(awaited: frozenset[str] | None, reported: Iterable[str]) -> frozenset[str] | None:
-    """Return `awaited_members` after some members have reported; None after the last one."""
+    """Return the members that the master still waits for after some have reported.
+
+    The result is None after the last one, which means that the master should decide again.
+    """
     return (awaited.difference(reported) or None) if awaited else awaited
 
 
 def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) -> bool:
-    """True if a decision may follow from a change of one member, although others are awaited.
+    """True if the master must decide after a member's change, although it awaits others.
 
-    Args:
-        snapshot: before the change, when there was no decision.
-        name: of the member.
-        changed: its new state; None: it was removed.
+    `snapshot` is the state before the change, in which there was nothing to decide. `changed` is
+    the new state of the member, or None if it was removed.
     """
     record = snapshot.record
     if changed is None or not has_formed(record):

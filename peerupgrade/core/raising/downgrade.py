@@ -2,16 +2,16 @@
 
 Theory of operation: the acting version never falls by accident. A downgrade is requested by an
 operator and committed separately. It is safe only if nothing is left of the newer version that the
-older one could not handle: no record in a newer format, no completed hook of the newer
+older one could not handle: no document in a newer format, no completed hook of the newer
 version, and no member that does not support the older one. So it starts from a settled cluster in
 which nothing else is in progress. Like a raise, it takes two commits:
 
-    formats enforced  no newer record exists, and none can be written from now on
+    formats enforced  no newer document exists, and none can be written from now on
     downgraded        acting := target; every member switches and confirms (R13). Until then,
                       every serving node must support the previous acting version
 
 The replicas confirm the first commit before the second one. Otherwise a failover could restore a
-newer record that had been deleted. The newer software is still installed, and the master would
+newer document that had been deleted. The newer software is still installed, and the master would
 raise the acting version again immediately. So the second commit also sets a hold, or begins the
 rollout of the older version, which holds the acting version until its end.
 
@@ -95,7 +95,9 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
     if is_upgrading or record.is_raising or record.data != record.acting:
-        above = [one.id for one in snapshot.members.values() if one.installed != record.acting]
+        above = [
+            member.id for member in snapshot.members.values() if member.installed != record.acting
+        ]
         others = f", and {join_names(above)} have another version installed" if above else ""
         yield Obstacle(
             Rule.UPGRADE_UNDER_WAY,
@@ -119,13 +121,13 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
 
 
 def _is_requested_by_rollout(record: ClusterRecord) -> bool:
-    """True if the requested downgrade belongs to the rollout, which has prepared for it."""
+    """True if the requested downgrade comes from a rollout that is in its preparing phase."""
     is_preparing = record.rollout is not None and record.rollout.phase is RolloutPhase.PREPARING
     return is_preparing and record.downgrade is not None
 
 
 def _follows_aborted_downgrade(record: ClusterRecord) -> bool:
-    """True if members have newer releases only because the last downgrade has not replaced them.
+    """True if members have newer releases only because a downgrade was left unfinished.
 
     That looks like an upgrade, but must not stand in the way of a downgrade to the right version.
     """
@@ -164,18 +166,18 @@ def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[O
 
 
 def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
-    """Find hooks that have run or may run soon. They cannot be undone."""
-    found = {
+    """Yield the hooks that forbid a downgrade, because they have run or may run soon."""
+    hooks = {
         (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
     }
     for member in snapshot.members.values():
-        found |= {
+        hooks |= {
             (str(phase), version)
             for phase in HookPhase
             if not has_command(member, phase)
             for version in hook_versions(member, phase)
         }
-    for phase, version in sorted(found, key=lambda hook: (hook[1], hook[0])):
+    for phase, version in sorted(hooks, key=lambda hook: (hook[1], hook[0])):
         if target < version <= acting:
             yield Obstacle(
                 Rule.HOOK_HAS_RUN,
@@ -202,13 +204,10 @@ def request_downgrade(
 ) -> SetDowngrade:
     """Return the request to the store that makes the master lower the acting version.
 
-    Args:
-        snapshot: of the store.
-        command: the operator's request.
-        rollout: to begin then.
+    If a `rollout` is given, it begins in the commit that lowers the version.
 
     Raises:
-        RefusedError: something forbids it; the message lists all obstacles.
+        RefusedError: Something forbids the downgrade; the message lists all obstacles.
     """
     target, record = command.version, snapshot.record
     check_obstacles(requested_obstacles(record) or obstacles(snapshot, target))
@@ -219,7 +218,7 @@ def request_downgrade(
 
 
 def requested_obstacles(record: ClusterRecord | None) -> list[Obstacle]:
-    """Return the downgrade that the master has not decided about yet."""
+    """Return an obstacle if an earlier downgrade still awaits the master's decision."""
     if record is None or record.downgrade is None:
         return []
     requested = record.downgrade
@@ -228,21 +227,21 @@ def requested_obstacles(record: ClusterRecord | None) -> list[Obstacle]:
 
 
 def check_obstacles(found: Sequence[Obstacle]) -> None:
-    """Refuse what something forbids.
+    """Refuse a downgrade if there are any obstacles to it.
 
     Raises:
-        RefusedError: its message lists all obstacles.
+        RefusedError: There are obstacles; the message lists all of them.
     """
     if found:
         raise RefusedError(
-            "; ".join(one.evidence for one in found),
+            "; ".join(obstacle.evidence for obstacle in found),
             rule=found[0].rule,
-            hint="; ".join(dict.fromkeys(one.remedy for one in found)),
+            hint="; ".join(dict.fromkeys(obstacle.remedy for obstacle in found)),
         )
 
 
 def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) -> ClusterRecord:
-    """Return the record that refuses writes in formats which `target` cannot read."""
+    """Return the cluster record that refuses writes in formats which `target` cannot read."""
     assert record.downgrade is not None
     known = {version for view in snapshot.collections.values() for version in view.counts}
     for member in snapshot.members.values():
@@ -254,9 +253,10 @@ def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) 
 
 
 def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterRecord:
-    """Return the record with a lower acting version that is held; `now_ms`: the store's clock.
+    """Return the cluster record with the acting version lowered to `target`, and held there.
 
-    A rollout of this version needs no hold, so the next upgrade is not held back after it.
+    Without a hold, the master would raise the version again at once. A rollout of the older version
+    holds it by itself. Then no hold is set, so that the next upgrade is not held back.
     """
     requested = record.downgrade
     assert requested is not None
@@ -281,7 +281,10 @@ def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterR
 
 
 def refuse_downgrade(record: ClusterRecord, why: str, now_ms: int) -> ClusterRecord:
-    """Return the record without its requested downgrade; a rollout that asked for it pauses."""
+    """Return the cluster record with the request for a downgrade removed.
+
+    A rollout that asked for the downgrade is paused, with `why` as its reason.
+    """
     rollout = record.rollout
     if rollout is not None and _is_requested_by_rollout(record):
         reason = f"the acting version cannot be lowered, because {why}"

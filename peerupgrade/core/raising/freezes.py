@@ -18,7 +18,7 @@ from peerupgrade.errors import RefusedError
 
 
 class AddFreeze(Struct, frozen=True):
-    """Upgrade nothing in a period such as `2026-12-20..2027-01-04`; see `dates`."""
+    """The command to upgrade nothing during a period such as `2026-12-20..2027-01-04`."""
 
     period: str
     by: str
@@ -26,7 +26,7 @@ class AddFreeze(Struct, frozen=True):
 
 
 class RemoveFreeze(Struct, frozen=True):
-    """Remove the freeze of a period."""
+    """The command to remove the freeze of a period, so that upgrades may run in it."""
 
     period: str
     by: str
@@ -37,21 +37,25 @@ ChangeFreezes: TypeAlias = AddFreeze | RemoveFreeze
 
 
 def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
-    """Return the request to the store that carries out the command; it drops past freezes.
+    """Return the request to the store that adds or removes a freeze.
+
+    The request also drops the freezes that are over.
 
     Raises:
-        ConfigError: the period cannot be parsed.
-        RefusedError: there is no cluster, no such freeze, or the period is over.
+        ConfigError: The period cannot be parsed.
+        RefusedError: There is no cluster, no such freeze, or the period is over.
     """
     period, begins_ms, ends_ms = parse_period(command.period)
     record = snapshot.record
     if record is None:
         raise RefusedError("there is no cluster yet", rule=Rule.FORMING, hint="start a node")
     others = tuple(
-        one for one in record.freezes if one.period != period and one.ends_at_ms > snapshot.now_ms
+        freeze
+        for freeze in record.freezes
+        if freeze.period != period and freeze.ends_at_ms > snapshot.now_ms
     )
     if isinstance(command, RemoveFreeze):
-        if all(one.period != period for one in record.freezes):
+        if all(freeze.period != period for freeze in record.freezes):
             raise RefusedError(
                 f"there is no freeze {period!r}",
                 rule=Rule.NO_FREEZE,
@@ -65,6 +69,6 @@ def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
                 f"the period {period!r} is over", rule=Rule.PERIOD_OVER, hint="check its dates"
             )
         added = Freeze(period, begins_ms, ends_ms, command.by, command.reason)
-        freezes = tuple(sorted((*others, added), key=lambda one: one.begins_at_ms))
+        freezes = tuple(sorted((*others, added), key=lambda freeze: freeze.begins_at_ms))
         kind = HistoryKind.FROZEN
     return SetFreezes(record.revision, freezes, f"{kind} {period}", command.by, command.reason)

@@ -10,10 +10,13 @@ from peerupgrade.errors import RefusedError
 
 
 def require_level(snapshot: Snapshot, level: int, what: str) -> None:
-    """Refuse what a master with an older release of peerupgrade would ignore (R36).
+    """Refuse a feature unless the cluster has reached the protocol level that it needs.
+
+    A master with an older release of peerupgrade would ignore the feature (R36). `what` names it in
+    the message.
 
     Raises:
-        RefusedError: the cluster uses a lower level; the hint says how it rises.
+        RefusedError: The cluster uses a lower level; the hint says how it rises.
     """
     record = snapshot.record
     if record is None or record.level >= level:  # mutant: R36 gate
@@ -30,7 +33,9 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
 
 
 def next_level(snapshot: Snapshot) -> int | None:
-    """Return the next level if every member speaks it; None if the level stays (R36).
+    """Return the next protocol level if the cluster can rise to it now; otherwise None.
+
+    Every member must speak that level (R36).
 
     It rises by one at a time, and only while no upgrade is in progress. Before it rises again,
     every member must have the previous level on disk, so the levels in use never differ by more
@@ -45,7 +50,10 @@ def next_level(snapshot: Snapshot) -> int | None:
 
 
 def level_laggards(snapshot: Snapshot) -> list[str]:
-    """List the members that may still use the previous level, if they alone delay the next one."""
+    """List the members that delay the next protocol level by not confirming the current one.
+
+    The list is empty unless all members speak a higher level.
+    """
     record = snapshot.record
     if record is None or not _speaks_higher_level(snapshot, record):
         return []
@@ -57,7 +65,7 @@ def level_laggards(snapshot: Snapshot) -> list[str]:
 
 
 def _speaks_higher_level(snapshot: Snapshot, record: ClusterRecord) -> bool:
-    highest = min((one.highest_level for one in snapshot.members.values()), default=0)
+    highest = min((member.highest_level for member in snapshot.members.values()), default=0)
     return highest > record.level
 
 

@@ -25,7 +25,10 @@ from peerupgrade.core.reasons.member_reasons import not_withdrawn
 
 
 def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> ClusterRecord:
-    """Return the record with which the provisional behaviour begins."""
+    """Return the cluster record that turns the next version's behaviour on for a trial.
+
+    It also bars the newer formats of documents, so that the older release can still return.
+    """
     newer = {
         format_.text
         for member in snapshot.members.values()
@@ -37,19 +40,22 @@ def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> Cl
 
 
 def probation_ends_at_ms(record: ClusterRecord) -> int:
-    """Return when the probation is over, by the store's clock; 0: none is in progress."""
+    """Return when the next version's trial period ends, by the store's clock; 0 if none runs."""
     if record.probation is None or record.rollout is None or not record.awaits_probation:
         return 0
     return record.probation.began_at_ms + record.rollout.strategy.probation_ms
 
 
 def withdraw_probation(record: ClusterRecord) -> ClusterRecord:
-    """Return the record with which every member ends the provisional behaviour."""
+    """Return the cluster record that makes every member end the next version's trial."""
     return replace(record, probation=None, withdrawn_revision=record.revision + 1)
 
 
 def withdrawal_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return members that may still behave provisionally, so the floor must stay (R37)."""
+    """Return a blocker for each member that may still behave as a withdrawn version.
+
+    Older releases must not join until all have ended that provisional behaviour (R37).
+    """
     record = snapshot.record
     if record is None or not record.is_raising or record.probation is not None:
         return []

@@ -2,19 +2,19 @@
 
 Theory of operation: a change has four phases, each a commit of the master.
 
-1. It is *announced*. Once every serving member has acknowledged that, all nodes look for a record
+1. It is *announced*. Once every serving member has acknowledged that, all nodes look for a document
    in the new layout first, and then in the old one.
 2. Writes are *closed*: the record has an odd `layout`, and no store accepts writes under another
    number than its own. The next phase waits until all partitions of the old layout know that, and
    their replicas have all earlier writes. That takes a moment, in which writes wait.
-3. Records are *moved*. Writes go to the new layout only. The old one never changes again, so each
-   record can be copied at any time: the new partition ignores a copy if it knows the key. Once a
-   copy is durable, the old record is removed.
+3. Documents are *moved*. Writes go to the new layout only. The old one never changes again, so each
+   document can be copied at any time: the new partition ignores a copy if it knows the key. Once a
+   copy is durable, the old document is removed.
 4. The old layout is empty, and the change *ends*.
 
 There is no way back after the second phase, so a store that has lost one of the later phases
 repeats it, with the same numbers. Layouts have different keys, so nothing of an earlier change is
-in the way. Conversions wait for the end, because records could pass them.
+in the way. Conversions wait for the end, because documents could pass them.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ class ChangePartitions(Struct, frozen=True):
 
 
 def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepartition:
-    """Return the request to the store that announces the change.
+    """Return the request to the store that announces another number of partitions.
 
     Raises:
-        ConfigError: the number is not between 1 and `PARTITIONS_MAX`.
-        RefusedError: the cluster has this number, or another change is in progress.
+        ConfigError: The number is not between 1 and `PARTITIONS_MAX`.
+        RefusedError: The cluster has this number, or another change is in progress.
     """
     record, to = snapshot.record, command.partitions
     if not 1 <= to <= PARTITIONS_MAX:
@@ -89,16 +89,16 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
 
 
 def may_close_writes(record: ClusterRecord) -> bool:
-    """True unless something else is about to change what nodes may write."""
+    """True if writes may be stopped for a repartition: no raise or downgrade is in progress."""
     return record.is_settled and not record.is_raising and record.downgrade is None
 
 
 def close_writes(record: ClusterRecord) -> ClusterRecord:
-    """Return the record under which nobody may write shared data."""
+    """Return the cluster record that stops all writes of shared data for a repartition."""
     return replace(record, layout=record.layout + 1)
 
 
 def open_layout(record: ClusterRecord) -> ClusterRecord:
-    """Return the record under which writes go to the new layout."""
+    """Return the cluster record that allows writes again, now to the new partitions."""
     assert record.repartition is not None
     return replace(record, layout=record.layout + 1, partitions=record.repartition.to)
