@@ -25,10 +25,10 @@ from peerupgrade.core.rollout.stages import upgrades_left
 def down_and_budget(
     snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
 ) -> tuple[frozenset[str], int]:
-    """Return the members that count as down for the rollout, and how many may be.
+    """Return who counts as down if `member` is upgraded next, and how many may be down.
 
-    Members that the store already counts as down are missing here, because the store checks them
-    when it grants a slot.
+    Members that have not confirmed the acting version are not added here, because the store counts
+    them itself when it grants a slot.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -48,16 +48,16 @@ def down_and_budget(
 def slot_budget(
     snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
 ) -> int:
-    """Return the budget to send with this member's request for a slot.
+    """Return the budget to send when asking the store for permission to take a member down.
 
-    It is reduced by members that count as down here but not in the store.
+    It is the rollout's budget, reduced by the members that count as down here but not in the store.
     """
     down, _ = down_and_budget(snapshot, member, unreachable)
     return rollout_budget(snapshot) - len(down - members_down_in_store(snapshot))
 
 
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members that the store counts as down when it grants a slot."""
+    """Return the members that the store counts as down: unconfirmed, or with a slot."""
     return unconfirmed_members(snapshot).union(snapshot.slots)
 
 
@@ -78,13 +78,19 @@ def rollout_budget(snapshot: RolloutSnapshot) -> int:
 
 
 def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members may be upgraded before the canary pause or the stage's end."""
+    """Return how many more members a rollout may upgrade before it stops for a review.
+
+    It stops after its canary nodes, and at the end of each stage.
+    """
     # mutant: STAGE
     return min((canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout)))
 
 
 def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members may be upgraded before the canary pause."""
+    """Return how many more members a rollout may upgrade before its canary pause.
+
+    That is the pause after the first few nodes. Without one, the result is the size of the cluster.
+    """
     canary = rollout.strategy.canary
     # mutant: turn first
     return max(0, canary - len(upgraded_names(snapshot))) if canary else len(snapshot.members)

@@ -1,4 +1,4 @@
-"""Changes of a rollout that operators and the master share."""
+"""Functions that return a changed rollout, for both operators' commands and the master."""
 
 from __future__ import annotations
 
@@ -19,20 +19,21 @@ _OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
 
 
 def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Turn:
-    """Abandon a node upgrade: the member returns without it.
+    """Return a node upgrade as given up, so that the member returns to service without it.
 
     Args:
-        turn: the upgrade.
-        now: interrupt the running step.
-        restores: first install what the member had before, if the upgrade has changed that.
+        turn: The master's order for the node upgrade.
+        now: Whether to interrupt the running step.
+        restores: Whether to install first what the member had before, if the upgrade has changed
+            that.
     """
     return replace(turn, abandoned=True, interrupts=turn.interrupts + now, restores=restores)
 
 
 def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] = ()) -> Rollout:
-    """Roll back every upgraded member, including skipped ones, but not those in `keep`.
+    """Turn a rollout into the rollback of every upgraded member, except those in `keep`.
 
-    Rollbacks that have begun continue.
+    Members that were skipped are included, and rollbacks that have begun continue.
     """
     turns = tuple(
         abandon_turn(turn, now=now, restores=turn.node not in keep)
@@ -48,24 +49,20 @@ def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] 
 
 
 def _upgrades(rollout: Rollout, turn: Turn) -> bool:
-    """True if the turn was given to install the rollout's version, not to roll it back."""
+    """True if a node upgrade was ordered to install the rollout's version, not to remove it."""
     return turn.version == rollout.version and (turn.abandoned or not turn.restores)
 
 
 def skip_member(
     snapshot: Snapshot, rollout: Rollout, node: str, *, now: bool = False, restores: bool = False
 ) -> Rollout:
-    """Leave a member at its version, and bring it back if it is down.
+    """Return the rollout with a member left out; a running upgrade of it is given up.
 
-    Args:
-        snapshot: of the store.
-        rollout: in progress.
-        node: name of the member.
-        now: as for `abandon_turn`.
-        restores: as for `abandon_turn`.
+    With `now`, its running step is interrupted. With `restores`, the member first gets its previous
+    version back.
 
     Raises:
-        UnknownMemberError: there is no such member.
+        UnknownMemberError: There is no such member.
     """
     check_member(snapshot, rollout, node)
     turn, skipped = rollout.turn_of(node), tuple(sort_naturally({*rollout.skipped, node}))
@@ -76,7 +73,7 @@ def skip_member(
 
 
 def take_in(rollout: Rollout, node: str) -> Rollout:
-    """Upgrade a member that was left out, whether by an operator or because it had failed."""
+    """Return the rollout with a member included again that was skipped or had failed."""
     skipped, failed, rolling_back = (
         tuple(name for name in names if name != node)
         for names in (rollout.skipped, rollout.failed, rollout.rolling_back)
@@ -85,7 +82,7 @@ def take_in(rollout: Rollout, node: str) -> Rollout:
 
 
 def lift_pause_of(rollout: Rollout, node: str) -> Rollout:
-    """End a pause that was caused by a failed step on this member, but not an operator's pause."""
+    """Return the rollout without its pause if this member's failure has caused the pause."""
     its = rollout.pause is not None and rollout.pause.by == node
     return replace(rollout, pause=None) if its else rollout
 
@@ -97,20 +94,28 @@ def with_rollout(snapshot: FormedSnapshot, rollout: Rollout) -> RolloutSnapshot:
 
 
 def leave_out(snapshot: Snapshot, rollout: Rollout, names: Collection[str]) -> Rollout:
-    """Leave members out of a new rollout, which has taken none of them down."""
+    """Return a new rollout, which has taken no member down yet, with these members skipped.
+
+    Raises:
+        UnknownMemberError: A name is unknown.
+    """
     for name in names:
         check_member(snapshot, rollout, name)
     return replace(rollout, skipped=tuple(sort_naturally({*rollout.skipped, *names})))
 
 
 def changes_of(strategy: Strategy) -> Changes:
-    """Return the options that differ from their default."""
+    """Return the options of a rollout's strategy that differ from their defaults."""
     default = dataclasses.asdict(ONE_BY_ONE)
-    return {name: one for name, one in dataclasses.asdict(strategy).items() if one != default[name]}
+    return {
+        name: value
+        for name, value in dataclasses.asdict(strategy).items()
+        if value != default[name]
+    }
 
 
 def check_has_effect(rollout: Rollout, changes: Changes) -> None:
-    """Refuse options that concern a newer version, if the rollout installs none."""
+    """Refuse options such as a bake time for a rollout that installs no newer version."""
     if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
         raise RefusedError(
             f"{rollout.title} installs nothing new, so there is nothing to bake or to roll back",
@@ -120,16 +125,16 @@ def check_has_effect(rollout: Rollout, changes: Changes) -> None:
 
 
 def check_member(snapshot: Snapshot, rollout: Rollout, node: str) -> None:
-    """Check that a member exists.
+    """Check that a node is a member, or is being upgraded by the rollout.
 
     Raises:
-        UnknownMemberError: there is no such member.
+        UnknownMemberError: There is no such member.
     """
     if node not in snapshot.members and rollout.turn_of(node) is None:
         raise UnknownMemberError(node)
 
 
 def replace_turn(rollout: Rollout, turn: Turn) -> Rollout:
-    """Replace the turn of the same member."""
+    """Return the rollout with this order in place of the earlier one for the same member."""
     turns = tuple(turn if other.node == turn.node else other for other in rollout.turns)
     return replace(rollout, turns=turns)

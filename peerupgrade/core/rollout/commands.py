@@ -76,11 +76,12 @@ _IN_ROLLBACK = {"budget", "budget_percent", "one_zone"}
 
 
 class StartRollout(Struct, frozen=True):
-    """Upgrade every member to a version, except those in `skip`.
+    """The command to upgrade every member to a version, except those in `skip`.
 
     Attributes:
-        lowest: the lowest version that it supports; None: as reported by members that have it.
-        prepare_only: only let the members prepare; none is taken down.
+        lowest: The lowest version that the new release supports. With None, it is taken from the
+            members that have the release.
+        prepare_only: Whether the members only prepare the release, so that none is taken down.
     """
 
     version: Version
@@ -139,7 +140,7 @@ class SkipNode(Struct, frozen=True):
     """Leave a node at its version. If it is down, it returns with that version.
 
     Attributes:
-        now: whether to interrupt the running step instead of waiting for its end.
+        now: Whether to interrupt the running step instead of waiting for its end.
     """
 
     node: str
@@ -152,9 +153,9 @@ class AbortRollout(Struct, frozen=True):
     """End the rollout. Nodes that are being upgraded return with the version they have.
 
     Attributes:
-        rollback: whether to return all upgraded nodes to their previous version, the last one
+        rollback: Whether to return all upgraded nodes to their previous version, the last one
             first. This also works after an abort, and after the rollout has ended.
-        now: as for `SkipNode`, on all nodes.
+        now: Whether to interrupt the running steps instead of waiting for their end.
     """
 
     by: str
@@ -181,15 +182,13 @@ OperatorCommand: TypeAlias = (
 def apply_command(
     snapshot: Snapshot, command: OperatorCommand
 ) -> SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition:
-    """Return the request to the store that carries out a command.
+    """Turn an operator's command into the request to the store that carries it out.
 
-    Args:
-        snapshot: of the store, verified.
-        command: the operator's command.
+    The snapshot must be of a verified store.
 
     Raises:
-        RefusedError: it is not possible in the current state.
-        UnknownMemberError: there is no member of this name.
+        RefusedError: The command is not possible in the current state.
+        UnknownMemberError: The command names a node that is no member.
     """
     if isinstance(command, RequestDowngrade):
         return request_downgrade(snapshot, command)
@@ -227,7 +226,7 @@ def _roll_back_ended(
     record: FormedRecord,
     command: _RolloutCommand,
 ) -> Rollout:
-    """Resume the last rollout as a rollback. No other command applies to an ended rollout."""
+    """Build the rollback of the last rollout, which has ended; refuse any other command."""
     hint, last = "peerupgrade upgrade start VERSION", record.rollout_end
     if last is None:
         raise RefusedError("no rollout is under way", rule=Rule.NO_ROLLOUT, hint=hint)
@@ -252,7 +251,7 @@ def _roll_back_ended(
 def _as_rollback(
     last: EndedRollout, command: StartRollout | _RolloutCommand, now_ms: int
 ) -> Rollout:
-    """Return an ended rollout as its own rollback."""
+    """Build the rollout that rolls back an earlier one, which has already ended."""
     return roll_back_all(Rollout(last.id, last.version, command.by, command.reason, now_ms))
 
 
@@ -332,7 +331,10 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
 
 
 def _candidate_hint(newer: Version, version: Version) -> str:
-    """Explain why a release candidate counts as newer than its release, as dpkg sees it."""
+    """Return a hint if a release candidate such as 2.0-rc1 counts as newer than its release.
+
+    That happens in Debian's order, which needs 2.0~rc1.
+    """
     suffix = newer.text.removeprefix(version.text)
     if suffix == newer.text or not suffix.lstrip("-").startswith(("rc", "beta", "alpha")):
         return ""
@@ -352,13 +354,13 @@ def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
 
 
 def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout) -> Rollout:
-    """Create the rollout for a command, whether it may start or not.
+    """Build the rollout for an operator's command without checking that it is allowed.
 
     If the last rollout has left a newer version on some nodes, and all others have the requested
     one, the new rollout is a rollback of the last one.
 
     Raises:
-        UnknownMemberError: a name in `skip` is unknown.
+        UnknownMemberError: A name in `skip` is unknown.
     """
     rollout = _rollback_to(snapshot, record, command)
     if rollout is None:
@@ -440,7 +442,10 @@ def _already_aborted(rollout: Rollout) -> RefusedError:
 
 
 def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
-    """Refuse changes without effect: a rollback has no soak time, windows, bake time or canary."""
+    """Refuse a change of options that would have no effect, because a rollback is running.
+
+    A rollback has no soak time, windows, bake time or canary.
+    """
     if not rollout.phase.is_careful and not _IN_ROLLBACK & set(changes):
         raise RefusedError(
             f"the rollout to {rollout.version} is being rolled back, which this does not affect",
@@ -510,16 +515,18 @@ def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
 
 
 def _not_restorable(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) -> tuple[str, ...]:
-    """Return the members that keep the new version, because they had one below the acting version.
+    """Return the members that a rollback must leave at the new version.
+
+    Their previous version is below the acting version, so they could not serve with it.
 
     Raises:
-        RefusedError: that leaves no member to roll back.
+        RefusedError: No other member is left to roll back.
     """
     changed = changed_members(snapshot, rollout)
     behind = {
-        member.id: found
+        member.id: passed
         for member in changed
-        if (found := passed_by_raise(record, rollout, [member])) is not None
+        if (passed := passed_by_raise(record, rollout, [member])) is not None
     }
     others = (member for member in changed if member.id not in behind)
     if behind and all(has_version_back(rollout, member) for member in others):  # mutant: turn risen

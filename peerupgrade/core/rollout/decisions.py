@@ -14,16 +14,19 @@ from peerupgrade.core.raising.acting import Decision, DecisionKind
 
 
 def changed(kind: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs: str) -> Decision:
-    """Return the decision to replace the rollout; `inputs` is the reason for the history."""
+    """Return the master's decision to store a changed rollout; `inputs` is its reason."""
     return Decision(kind, replace(record, rollout=rollout), inputs)
 
 
 def paused_by(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
-    """Return the decision to pause; `by` is the node or the part of the strategy that caused it."""
+    """Return the master's decision to pause a rollout.
+
+    `by` names the node, or the option of the strategy, that caused the pause.
+    """
     paused = replace(rollout, pause=Hold(by, why, now_ms))
     return changed(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
 
 
 def for_history(names: Collection[str]) -> str:
-    """Join as many names as an entry of the history has room for."""
+    """Join names for an entry of the history, shortened if there are too many."""
     return join_names(names, NAMES_IN_HISTORY_MAX)

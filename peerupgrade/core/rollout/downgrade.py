@@ -52,11 +52,11 @@ class StartDowngrade(Struct, frozen=True):
 
 
 def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade | SetRollout:
-    """Return the request to the store that begins a downgrade with its rollout.
+    """Return the request to the store that begins a rollout of an older version.
 
     Raises:
-        RefusedError: something forbids it; the message lists all obstacles.
-        UnknownMemberError: a name in `skip` is unknown.
+        RefusedError: Something forbids the downgrade; the message lists all obstacles.
+        UnknownMemberError: A name in `skip` is unknown.
     """
     check_obstacles(rollout_obstacles(snapshot, command))
     record = snapshot.record
@@ -72,7 +72,10 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
 
 
 def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
-    """True if a member has something to prepare, and every possible master would wait for it."""
+    """True if members should prepare the older release before the acting version falls.
+
+    Some member must have a prepare step, and every possible master must know to wait for it.
+    """
     return record.level >= levels.PREPARED_DOWNGRADES and any(
         member.prepares and member.id not in rollout.skipped_set
         for member in snapshot.members.values()
@@ -80,11 +83,11 @@ def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout)
 
 
 def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowngrade) -> Rollout:
-    """Create the rollout for a command, whether it may start or not.
+    """Build the rollout of a downgrade without checking that it is allowed.
 
     Raises:
-        RefusedError: an option would have no effect.
-        UnknownMemberError: a name in `skip` is unknown.
+        RefusedError: An option would have no effect.
+        UnknownMemberError: A name in `skip` is unknown.
     """
     version = _build_before(snapshot, command.version)
     rollout = Rollout(record.next_id, version, command.by, command.reason, snapshot.now_ms)
@@ -94,7 +97,10 @@ def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowng
 
 
 def _build_before(snapshot: Snapshot, version: Version) -> Version:
-    """Return the build of this version that members had, unless the operator has named one."""
+    """Return the exact build of an older version that members had before their upgrade.
+
+    If the operator has named a build, or no member had the version, it is returned unchanged.
+    """
     if version.build:
         return version
     last = (member.turn_progress for member in snapshot.members.values())
@@ -103,25 +109,25 @@ def _build_before(snapshot: Snapshot, version: Version) -> Version:
 
 
 def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obstacle]:
-    """Return everything that forbids a downgrade with its rollout."""
+    """Return everything that forbids lowering the acting version and installing that release."""
     record, version = snapshot.record, command.version
     if record is None or record.acting is None or not snapshot.verified:
         return obstacles(snapshot, version)
     if record.rollout is not None:
         remedy = f"wait for its end; or end it: peerupgrade {abort_command(record.rollout)}"
         return [Obstacle(Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedy)]
-    found = requested_obstacles(record)
-    if not found and version < record.acting:
-        found = obstacles(snapshot, version)
+    hindrances = requested_obstacles(record)
+    if not hindrances and version < record.acting:
+        hindrances = obstacles(snapshot, version)
     try:
         require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
     except RefusedError as refusal:
-        found.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.hint))
+        hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.hint))
     newer = {member.id for member in snapshot.members.values() if member.installed > version}
     if newer <= set(command.skip):
         evidence = f"no node has a newer version than {version}"
         if newer:
             evidence = f"every node with a newer version than {version} is skipped"
         remedy = "peerupgrade members lists the installed versions"
-        found.append(Obstacle(Rule.NOTHING_TO_DO, evidence, remedy))
-    return found
+        hindrances.append(Obstacle(Rule.NOTHING_TO_DO, evidence, remedy))
+    return hindrances

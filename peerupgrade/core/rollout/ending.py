@@ -28,7 +28,10 @@ from peerupgrade.core.rollout.timing import is_baking
 
 
 def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
-    """Return what follows the rollout's phase, once it is over. No node may have a turn."""
+    """Return the decision that ends a rollout or its current phase; None if it is too early.
+
+    Call it only while no node upgrade is in progress.
+    """
     record = snapshot.record
     match rollout.phase:
         case RolloutPhase.PREPARING:
@@ -65,7 +68,7 @@ def _after_preparing(
 
 
 def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
-    """True if nothing is left to do, and no pause or bake time holds the acting version."""
+    """True if a rollout's work is done, and no pause or bake time delays its end."""
     match rollout.kind:
         case RolloutKind.PREPARATION:
             return rollout.pause is None and not unprepared_names(snapshot)
@@ -83,7 +86,10 @@ def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
 def _begin_probation(
     snapshot: Snapshot, record: ClusterRecord, rollout: Rollout
 ) -> Decision | None:
-    """Let the acting version rise as far as its probation, if the strategy has one."""
+    """Return the decision to begin the trial period of the new version, if one is due.
+
+    The strategy must ask for this probation, and all members must have the version.
+    """
     has_probation = rollout.kind is RolloutKind.UPGRADE and rollout.strategy.probation_ms
     if not has_probation or not has_raise_ahead(snapshot):
         return None
@@ -147,10 +153,12 @@ def _reason_to_hold(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) 
 
 
 def _are_all_left_out(snapshot: Snapshot, rollout: Rollout) -> bool:
-    """True if members were left out, and nothing has happened on any of the others."""
+    """True if a rollout has skipped some members, and has changed none of the others."""
     if not rollout.skipped:
         return False
-    others = (one for one in snapshot.members.values() if one.id not in rollout.skipped_set)
+    others = (
+        member for member in snapshot.members.values() if member.id not in rollout.skipped_set
+    )
     if rollout.kind is RolloutKind.PREPARATION:
         return not any(member.prepares and has_prepared(rollout, member) for member in others)
     # A member that has started since may have got the release by hand, or have replaced another.

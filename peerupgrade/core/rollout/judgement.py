@@ -26,10 +26,10 @@ _COMPARED = 3  # nodes without the new version that are measured, too
 
 @dataclass(slots=True)
 class Judgement:
-    """Judges this node after its upgrade.
+    """Measures the checks, such as error rates, after this node's upgrade in a rollout.
 
     Attributes:
-        others: returns the nodes that have an older version and respond.
+        others: Returns the nodes that respond and have another version, for comparison.
     """
 
     checks: Collection[Check]
@@ -42,7 +42,7 @@ class Judgement:
     _samples: Mapping[str, tuple[Sample, ...]] = field(default_factory=dict)
 
     def reconcile(self, now: float) -> list[Effect]:
-        """Begin when this node has been upgraded, and end with the rollout."""
+        """Start measuring when this node has been upgraded, and stop when the rollout ends."""
         turn = self._turn_to_judge()
         if turn == self._turn:
             return []
@@ -66,14 +66,14 @@ class Judgement:
         return progress.turn if has_it and is_work_of(rollout, progress) else ""
 
     def measure(self) -> list[Effect]:
-        """Measure all checks."""
+        """Ask for one new sample of each check on this node, and on a few others to compare."""
         self._call += 1
         compares = any(check.at_most_times is not None for check in self.checks)
         others = sort_naturally(self.others())[:_COMPARED] if compares else []
         return [MeasureChecks(self._call, self.membership.config.id, tuple(others))]
 
     def measured(self, now: float, call: int, samples: Mapping[str, Sample]) -> list[Effect]:
-        """Add one sample of each check, and judge again."""
+        """Add one sample of each check, and update the program's health from the results."""
         if call != self._call or not self._turn:
             return []
         self._samples = {
@@ -86,7 +86,7 @@ class Judgement:
         return [self.timers.set(Timer.CHECKS, now + interval_s), *self._judge(now)]
 
     def _judge(self, now: float) -> list[Effect]:
-        found = [(HealthState.HEALTHY, "")]
+        verdicts = [(HealthState.HEALTHY, "")]
         if self._turn:
-            found += [judge(check, self._samples.get(check.name, ())) for check in self.checks]
-        return self.prober.judged(now, *max(found, key=lambda judged: WORSE[judged[0]]))
+            verdicts += [judge(check, self._samples.get(check.name, ())) for check in self.checks]
+        return self.prober.judged(now, *max(verdicts, key=lambda judged: WORSE[judged[0]]))

@@ -38,12 +38,14 @@ _Rank: TypeAlias = tuple[bool, bool, NaturalKey, tuple[bool, float, NaturalKey],
 
 
 def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, NaturalKey]:
-    """Sort key: by rank, then by name."""
+    """Return the key that sorts members into the order in which a rollout upgrades them."""
     return _rank(member, master, strategy), natural_key(member.id)
 
 
 def _rank(member: Member, master: str, strategy: Strategy) -> _Rank:
-    """Sort key: oldest version first, zone by zone, then the master, then members labelled last.
+    """Return a member's rank: oldest version first, zone by zone, then the master.
+
+    Members with the label `upgrade=last` come after all others.
 
     With `one_zone`, each zone is finished before the next one begins, whatever its versions. So the
     order does not depend on how long an upgrade takes. With `order_by`, the values of that label
@@ -60,7 +62,7 @@ def _rank(member: Member, master: str, strategy: Strategy) -> _Rank:
 
 
 def _number(text: str) -> float:
-    """Return a decimal number, such as a load; any other text comes after all numbers."""
+    """Parse a label's value as a number for sorting; any other text becomes infinity."""
     return float(text) if _DECIMAL.fullmatch(text) else inf
 
 
@@ -73,21 +75,21 @@ def is_last(member: Member) -> bool:
 def pending_members(snapshot: Snapshot) -> Sequence[Member]:
     """List the members whose upgrade or rollback has not begun, in order."""
     places, under_way = _by_place(snapshot), names_in_turn(snapshot)
-    found: list[Member] = []
+    pending: list[Member] = []
     for place in sorted(places):
-        found += groups.by_name(snapshot, places[place] - under_way)
-    return found
+        pending += groups.by_name(snapshot, places[place] - under_way)
+    return pending
 
 
 @once_for_each
 def pending_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the `pending_members`."""
+    """Return the names of the members whose upgrade or rollback has not begun."""
     return frozenset[str]().union(*_by_place(snapshot).values()) - names_in_turn(snapshot)
 
 
 @once_for_each
 def unfinished_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members that are pending, or have a turn now."""
+    """Return the names of the members that wait for their upgrade, or are being upgraded."""
     return pending_names(snapshot) | names_in_turn(snapshot)
 
 
@@ -98,7 +100,7 @@ def _by_place(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
 
 
 def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
-    """Sort key of a member that needs a turn; None if it needs none, or is left out."""
+    """Return the sort key of a member that the rollout must still change; otherwise None."""
     rollout = record.rollout
     rolls_back_alone = member.id in rollout.rolling_back_set
     is_left_out = member.id in rollout.skipped_set and not rolls_back_alone
@@ -111,7 +113,7 @@ def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
 
 @once_for_each
 def names_in_turn(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members that have a turn now."""
+    """Return the names of the members that the rollout is upgrading right now."""
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     return frozenset([turn.node for turn in rollout.turns] if rollout is not None else ())
 
@@ -122,9 +124,9 @@ def is_rolling_back(rollout: Rollout, member: Member) -> bool:
 
 
 def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
-    """True if the member does not have the version yet that the rollout installs on it.
+    """True if the rollout has yet to install its version on this member, or to roll it back.
 
-    A task has to begin on every member.
+    For a task, such as a restart, it is true until the task has begun on the member.
     """
     if is_rolling_back(rollout, member):
         if passed_by_raise(record, rollout, [member]) is not None:  # mutant: return behind
@@ -141,7 +143,7 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
 
 
 def has_version_back(rollout: Rollout, member: Member) -> bool:
-    """True if the member has exactly what it had before this rollout (R40)."""
+    """True if the member has exactly the build that it had before this rollout (R40)."""
     earlier, progress = version_before(rollout, member), member.turn_progress
     if earlier is None or progress is None:
         return True
@@ -150,7 +152,10 @@ def has_version_back(rollout: Rollout, member: Member) -> bool:
 
 
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
-    """Sort key of the upgrade or task in this rollout, newest first; () if there was none."""
+    """Return a key that sorts the members that a rollout has changed, the latest first.
+
+    It is () for a member that the rollout has not changed.
+    """
     progress = member.turn_progress
     if progress is None or not is_work_of(rollout, progress):
         return ()
@@ -158,7 +163,7 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
 
 
 def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
-    """True if a member's latest upgrade or task is the work of this rollout."""
+    """True if a member's latest upgrade or task was ordered by this rollout."""
     if progress is None or rollout.kind.keeps_versions:
         return _is_in(rollout, progress)
     return version_replaced(rollout, progress) is not None
@@ -178,7 +183,10 @@ def version_before(rollout: Rollout, member: Member) -> Version | None:
 
 
 def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None:
-    """Return what a node upgrade has replaced, as for `version_before`."""
+    """Return the version that a node had before this rollout, from its reported progress.
+
+    The result is None if that progress is not of an upgrade or rollback in this rollout.
+    """
     if not _is_in(rollout, progress):
         return None
     if progress.is_restoring:
@@ -191,12 +199,15 @@ def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None
 
 @lru_cache(maxsize=65536)
 def parse_id(id_: str) -> tuple[int, ...]:
-    """Split an id into epoch and revision."""
+    """Split the id of a rollout or node upgrade into numbers that sort by time.
+
+    These are the epoch, the revision and, if there is one, the position in that commit.
+    """
     return tuple(int(part) for part in id_.split("."))
 
 
 def target_version(rollout: Rollout, member: Member) -> Version:
-    """Return the version that the rollout installs on the member; for a task, what it has."""
+    """Return the version that the rollout installs on a member; for a task, its current one."""
     if rollout.kind.keeps_versions:
         return member.installed
     earlier = version_before(rollout, member) if is_rolling_back(rollout, member) else None
@@ -209,9 +220,10 @@ def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
 
 
 def impaired_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members whose program is unhealthy, unproven or drained, unless they are skipped.
+    """Return the members whose program is unhealthy, not yet known to be healthy, or drained.
 
-    An operator who skips such a member tells the rollout to go on without it.
+    Members that an operator has skipped are left out, because the skip tells the rollout to go on
+    without them.
     """
     impaired = groups.names_where(snapshot, is_impaired, groups.record_without_turns(snapshot))
     return impaired - _skipped_by_operator(snapshot)
@@ -230,7 +242,7 @@ def upgraded_members(snapshot: Snapshot) -> list[Member]:
 
 @once_for_each
 def upgraded_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the `upgraded_members`."""
+    """Return the names of the members whose upgrade in this rollout is complete."""
     return _names_where(snapshot, _is_upgraded) - names_in_turn(snapshot)
 
 
@@ -260,25 +272,27 @@ def failed_after_upgrade(
     if not troubled:
         return []
     blamed = upgraded_names(snapshot)  # mutant: health blame
-    found = []
+    failures = []
     for member in groups.by_name(snapshot, troubled.intersection(blamed)):
         health, how = member.health, "became unreachable"
         if health is not None and is_unhealthy(member):
             how = f"is unhealthy: {health.note}"
         what = snapshot.record.rollout.result_text(member.installed)
-        found.append((member, f"{member.id} {what}, and {how}"))
-    return found
+        failures.append((member, f"{member.id} {what}, and {how}"))
+    return failures
 
 
 def last_joined_ms(snapshot: Snapshot, names: Collection[str]) -> int:
-    """Return when the last of some members was started; 0 if there are none."""
+    """Return when the last of these members joined the cluster; 0 if there are none."""
     members = map(snapshot.members.__getitem__, names)
     return max(map(attrgetter("joined_at_ms"), members), default=0)
 
 
 def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
     """List all members that this rollout has upgraded, including skipped ones."""
-    return [one for one in snapshot.members.values() if is_work_of(rollout, one.turn_progress)]
+    return [
+        member for member in snapshot.members.values() if is_work_of(rollout, member.turn_progress)
+    ]
 
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:
@@ -300,7 +314,7 @@ def _is_not_back(record: RolloutRecord, member: Member) -> bool:
 
 
 def nodes_left(snapshot: Snapshot) -> str:
-    """Name the first members for which the rollout still has something to do; "": there is none."""
+    """Name the first few members that the rollout has not finished; "" if there are none."""
     not_back = [member.id for member in members_not_back(snapshot)]
     left = unfinished_names(snapshot).union(not_back) if not_back else unfinished_names(snapshot)
     if names_in_turn(snapshot) <= snapshot.members.keys():
@@ -311,7 +325,12 @@ def nodes_left(snapshot: Snapshot) -> str:
 def passed_by_raise(
     record: FormedRecord, rollout: Rollout, members: Collection[Member]
 ) -> tuple[Member, Version] | None:
-    """Find a member whose previous version is now below the acting version."""
+    """Find a member that cannot be rolled back, because the acting version has risen.
+
+    Returns:
+        The first of `members` whose previous version is below the acting version, with that
+            version; None if there is none.
+    """
     for member in members:
         earlier = version_before(rollout, member)
         if earlier is not None and earlier < record.acting:  # mutant: health risen

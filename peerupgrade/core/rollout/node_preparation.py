@@ -19,14 +19,14 @@ from peerupgrade.core.rollout.turns import short_note, step_event
 
 @dataclass(slots=True)
 class NodePreparation:
-    """Prepares this node when the rollout asks for it."""
+    """Runs this node's prepare step, such as a download, when a rollout asks for it."""
 
     membership: Membership
     running: TurnStepOrder | None = None
     _is_stopping: bool = False
 
     def reconcile(self) -> list[Effect]:
-        """Start the preparation that is due, or stop one that no longer is."""
+        """Start this node's prepare step if the rollout asks for it, or stop one it has dropped."""
         membership, view = self.membership, self.membership.view
         if view is None or view.record is None:
             return []
@@ -59,7 +59,7 @@ class NodePreparation:
     def ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Report the result to the store."""
+        """Report the result of this node's prepare step to the store."""
         if order != self.running:
             return []
         self.running, note = None, short_note(note)
@@ -70,7 +70,7 @@ class NodePreparation:
 
 
 def _is_for(progress: TurnProgress | None, turn: Turn | None) -> bool:
-    """True if the preparation is the one that the order asks for."""
+    """True if the progress of a prepare step belongs to this order and attempt of the master."""
     if progress is None or turn is None:
         return False
     return (progress.turn, progress.attempt) == (turn.id, turn.attempt)

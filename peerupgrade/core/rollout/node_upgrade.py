@@ -72,12 +72,13 @@ class NodeUpgrade:
     _requested_return_as: tuple[object, ...] | None = None
 
     def reconcile(self, now: float) -> list[Effect]:
-        """Take the next step, if there is one."""
+        """Take the next step of this node's upgrade, if the master's order calls for one."""
         self._read_turn()
         membership, turn = self.membership, self._turn
         progress = membership.disk.saved.turn_progress
         if progress is None and turn is None:
             return []
+        # Act only on an order from a verified store, and only on progress that is on disk.
         # mutant: turn disk
         if not self._is_turn_known or membership.saving or not membership.registered:
             return []
@@ -110,7 +111,7 @@ class NodeUpgrade:
         return self._save(self._with_initial_state(retried))
 
     def _with_initial_state(self, progress: TurnProgress) -> TurnProgress:
-        """Return a step in its initial state: an operator does it, unless the agent does."""
+        """Return the progress with its step running, or waiting if an operator must do it."""
         config = self.membership.config
         if progress.step is TurnStep.INSTALL:
             waits = not config.installs and not self._is_installed(progress)
@@ -121,13 +122,13 @@ class NodeUpgrade:
         return replace(progress, state=TurnState.WAITING if waits else TurnState.RUNNING)
 
     def _is_done(self, progress: TurnProgress) -> bool:
-        """True if an operator has done the step: another version is there, or a new process."""
+        """True if an operator has done a manual step: installed the version, or restarted."""
         if progress.task:
             return self._started_here != _attempt_key(progress)
         return self._is_installed(progress)
 
     def _must_restore(self, progress: TurnProgress) -> bool:
-        """True if the upgrade is rolled back, and may have changed what is installed (R40)."""
+        """True if this node's upgrade is rolled back, and may have installed something (R40)."""
         turn, installed = self._turn, self.membership.config.installed
         if turn is None or turn.id != progress.turn or not (turn.abandoned and turn.restores):
             return False
@@ -154,7 +155,7 @@ class NodeUpgrade:
         return self._go_back(restoring)
 
     def _must_undo(self, progress: TurnProgress) -> bool:
-        """True if a release may be on the disk that has not taken over from the serving one."""
+        """True if a new release may be installed that never took over from the running one."""
         record = self.membership.persisted_state.record
         if not self.membership.config.takes_over or progress.task or self.running is not None:
             return False
@@ -168,7 +169,7 @@ class NodeUpgrade:
         )
 
     def _undo(self, progress: TurnProgress) -> list[Effect]:
-        """Begin to install the release that has served all the time."""
+        """Begin to reinstall the release that kept serving, because its successor was given up."""
         undoing = replace(
             progress,
             version=progress.before,
@@ -187,7 +188,7 @@ class NodeUpgrade:
         return [Emit(EventName.TURN, back, f"Rolling this node {back}."), *self._save(progress)]
 
     def _read_turn(self) -> None:
-        """Read this node's turn from the record, unless the store is unverified."""
+        """Read the order to upgrade this node from the cluster record, if that is verified."""
         view, me = self.membership.view, self.membership.config.id
         if view is None or not view.verified or view.record is None:
             return
@@ -234,7 +235,7 @@ class NodeUpgrade:
         return [Emit(EventName.TURN, turn.task or change, sentence), *self._save(progress)]
 
     def _has_passed(self, turn: Turn) -> bool:
-        """True if an upgrade is due, but a newer version was installed since the turn was given."""
+        """True if the node has got a newer version than the one that it was ordered to install."""
         view = self.membership.view
         rollout = view.record.rollout if view is not None and view.record is not None else None
         if rollout is None or turn.task or turn.restores:
@@ -246,9 +247,10 @@ class NodeUpgrade:
         return not rolls_back and self.membership.config.installed > turn.version
 
     def _version_before(self, last: TurnProgress | None, *, task: bool) -> Version:
-        """Return what to install if the upgrade is rolled back: never half of a version.
+        """Return the version to install if the node's next upgrade is rolled back.
 
-        After a task, the last upgrade can still be rolled back.
+        That is never a partly installed version. A task keeps the earlier answer, so that the last
+        upgrade can still be rolled back after it.
         """
         installed, record = self.membership.config.installed, self.membership.persisted_state.record
         is_upgraded = last is not None and not last.is_restoring and not last.partly_installed
@@ -269,7 +271,7 @@ class NodeUpgrade:
         return below and membership.member_state is MembershipState.STANDBY
 
     def _undrain(self, now: float, drained: TurnProgress) -> list[Effect]:
-        """Undrain the node after its turn has ended, and repeat that by itself if it fails."""
+        """Undrain a node that stayed drained after its upgrade, and retry with growing pauses."""
         if self.membership.operating is None or not is_healthy(self.membership.health):
             return []
         failed = drained.step is TurnStep.UNDRAIN
@@ -305,7 +307,9 @@ class NodeUpgrade:
                 return self._end_wait()
             return self._interrupt_step(progress)
         if self.preparation.running is not None:  # mutant: R34p
-            return []  # R34: it is ended first
+            # The preparation must end first, so that none of its processes interferes (R34).
+            return []
+        # Software is replaced only once the store knows that the node is away (R26).
         if progress.is_out_of_service and not self.membership.is_out_of_service:  # mutant: R26u
             return []
         begun = self._started_here == _attempt_key(progress)
@@ -319,7 +323,7 @@ class NodeUpgrade:
         return [RunTurnStep(self.running)]
 
     def _waits_to_take_over(self, progress: TurnProgress) -> bool:
-        """True if the running step gives the clients to another process once that is healthy."""
+        """True if this restart step hands the clients to a new process once that is healthy."""
         restarts = progress.step is TurnStep.RESTART and progress.task in ("", TurnStep.RESTART)
         has_done_so = not progress.task and self._is_installed(progress)
         # mutant: R43 late
@@ -359,7 +363,7 @@ class NodeUpgrade:
         return membership.set_away(now, False)
 
     def _cannot_return(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
-        """Fail the return, because older software has replaced the installed version."""
+        """Fail the node's return to service, because its release is below the acting version."""
         note = f"{self.membership.config.installed} is installed, older than the acting version"
         state = TurnState.DRAINED if abandoned else TurnState.FAILED
         return self._save(replace(progress, state=state, note=note))
@@ -395,7 +399,7 @@ class NodeUpgrade:
         return [self.prober.timers.set(Timer.TURN, at_s)]
 
     def step_waits(self, order: TurnStepOrder, reason: str) -> list[Effect]:
-        """Show operators what the running step waits for."""
+        """Report what the running step of this node's upgrade waits for, so operators see it."""
         progress, note = self.membership.disk.newest.turn_progress, short_note(reason)
         if order != self.running or progress is None or progress.note == note:
             return []
@@ -406,7 +410,7 @@ class NodeUpgrade:
     def step_ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Handle the result of a step, or of the check whether it had run."""
+        """Handle the result of a step of this node's upgrade, or of checking whether it had run."""
         if order != self.running:
             return []
         self.running = None
@@ -449,7 +453,7 @@ class NodeUpgrade:
         return self._save(self._with_initial_state(replace(progress, step=step)))
 
     def _return_early(self, progress: TurnProgress) -> list[Effect]:
-        """Return to service with the version that the node has, from any step."""
+        """Cut this node's upgrade short, and return to service with the version that it has."""
         over = progress.step is TurnStep.RETURN and progress.state is TurnState.FAILED
         if over and self.membership.operating is not None and is_healthy(self.membership.health):
             return self._next_step(progress, abandoned=False)

@@ -36,12 +36,10 @@ _TOGETHER_MAX = 50  # nodes that are taken down by one commit, which every node 
 def next_members(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> Sequence[Member]:
-    """Return the members to take down now, in order; none if the budget is used up.
+    """Return the members that the rollout should take down now, in order.
 
-    Args:
-        snapshot: of the store.
-        now_ms: the store's clock.
-        unreachable: members that gossip cannot reach. They count as down, whatever the store knows.
+    The result is empty if the budget is used up. The members in `unreachable`, which gossip cannot
+    reach, count as down whatever the store knows.
     """
     return _next_members(snapshot, now_ms, frozenset(unreachable))
 
@@ -56,18 +54,18 @@ def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) 
     known, budget = down_and_budget(snapshot, first, unreachable)
     if len(known) >= budget:  # mutant: R29v
         return []
-    found, down = [first], {*known, first.id}
+    batch, down = [first], {*known, first.id}
     for member in () if _goes_alone(record, first) else companions(record, first, candidates):
         counts_down = down - {member.id} if is_below_acting(record, member) else down
         if (
-            len(found) == _TOGETHER_MAX
+            len(batch) == _TOGETHER_MAX
             or len(counts_down) >= budget
             or _budget_kind(record, member) != _budget_kind(record, first)
         ):
             break
-        found.append(member)
+        batch.append(member)
         down.add(member.id)
-    return found
+    return batch
 
 
 def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
@@ -79,25 +77,25 @@ def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) 
 
 
 def batch_zone(rollout: Rollout, member: Member) -> str:
-    """Return what members that are down together must have in common."""
+    """Return the zone that members must share to be down together; "" if zones do not matter."""
     return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
 def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, bool]:
-    """Return what `down_and_budget` distinguishes."""
+    """Return the properties of a member that change how the rollout's budget applies to it."""
     rolls_back = is_rolling_back(record.rollout, member)
     return rolls_back, is_unhealthy(member), is_below_acting(record, member)
 
 
 def _goes_alone(record: ClusterRecord, member: Member) -> bool:
-    """True for members that wait until all other node upgrades have ended."""
+    """True for a member that is upgraded only when no other is: the master, or one set last."""
     return member.id == record.master or is_last(member)
 
 
 def next_candidate(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> Member | None:
-    """Return the next member, regardless of the budget; arguments as for `next_members`."""
+    """Return the member that the rollout would take down next if its budget allowed it."""
     return next(_candidates(snapshot, now_ms, unreachable), None)
 
 
@@ -127,7 +125,8 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
         for member in _most_urgent_first(snapshot, rollout, upgrades_allowed=upgrades_allowed)
         if zones <= {batch_zone(rollout, member)}
         and is_available(record, member, unreachable)
-        and target_version(rollout, member) >= floor  # R37: else a probation is being withdrawn
+        # Not before a withdrawn probation has ended (R37).
+        and target_version(rollout, member) >= floor
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
     )
     first = next(up, None)
@@ -161,19 +160,29 @@ def _most_urgent_first(
 
 
 def _is_first(member: Member) -> bool:
-    """True if the member is down anyway, unless its label says that it must wait."""
+    """True if a member is upgraded first, because its program is unhealthy anyway.
+
+    The label `upgrade=last` overrides that.
+    """
     return is_unhealthy(member) and not is_last(member)
 
 
 def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool:
-    """True if the program is healthy or does not recover, or the member is on standby."""
+    """True if a member's health allows its upgrade.
+
+    Its program must be healthy, or have stayed unhealthy for a while. A member on standby below the
+    acting version always qualifies.
+    """
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
     # mutant: health before
     return is_healthy(member.health) or does_not_recover or is_below_acting(record, member)
 
 
 def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
-    """True unless a pause, time or unhealthy node delays upgrades; rollbacks do not wait."""
+    """True unless a pause, a waiting time or an unhealthy node delays further upgrades.
+
+    Rollbacks do not wait for these.
+    """
     record = snapshot.record
     rollout = record.rollout
     if rollout.pause is not None or has_too_many_failures(rollout):
@@ -186,7 +195,7 @@ def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
 
 
 def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
-    """True if the kind and the phase of the rollout let further nodes get what it brings."""
+    """True if a rollout of this kind and in this phase may take further nodes down."""
     match rollout.phase:
         case RolloutPhase.PREPARING | RolloutPhase.ROLLING_BACK | RolloutPhase.ABORTED:
             return False
@@ -203,7 +212,7 @@ def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
 
 
 def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()) -> bool:
-    """True if the master itself is next and another member can take over mastership."""
+    """True if the master is next to be upgraded, and another member can take over its role."""
     record, members = snapshot.record, next_members(snapshot, now_ms, unreachable)
     if record is None or not members or not snapshot.verified:  # mutant: turn handover
         return False

@@ -40,7 +40,7 @@ from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 
 def has_prepared(rollout: Rollout, member: Member) -> bool:
-    """True if the member is ready for this rollout, or has no prepare step."""
+    """True if the member has run its prepare step for this rollout, or has no such step."""
     last = member.preparation
     if not member.prepares:
         return True
@@ -52,7 +52,7 @@ def has_prepared(rollout: Rollout, member: Member) -> bool:
 
 @once_for_each
 def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
-    """Return the members that must still prepare, of those that wait for their upgrade."""
+    """Return the members that wait for their upgrade, and have not prepared the release yet."""
     unprepared = groups.names_where(snapshot, _must_prepare, groups.record_without_turns(snapshot))
     return unprepared and unprepared & pending_names(snapshot)
 
@@ -65,7 +65,7 @@ def _must_prepare(record: RolloutRecord, member: Member) -> bool:
 
 
 def due_to_prepare(snapshot: RolloutSnapshot, unreachable: Collection[str]) -> frozenset[str]:
-    """Return the members that must still prepare, and can."""
+    """Return the members that have yet to prepare the release, and are up and reachable."""
     unprepared = unprepared_names(snapshot)
     if not unprepared:
         return unprepared
@@ -78,7 +78,7 @@ def _is_up(record: ClusterRecord, member: Member) -> bool:
 
 
 def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
-    """True if the member is up, or on standby because it needs the upgrade."""
+    """True if the member is reachable, and is up or only on standby for lack of the upgrade."""
     return _is_up(record, member) and member.id not in unreachable
 
 
@@ -95,9 +95,10 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 def next_preparations(
     snapshot: RolloutSnapshot, now_ms: int, unreachable: Collection[str]
 ) -> tuple[Turn, ...]:
-    """Return the preparations that should be under way; arguments as for `rollout_decision`.
+    """Return the orders for the members that should be preparing the release now.
 
-    Failed ones stay. They count, so a version that nobody can get is tried on a few members only.
+    Failed preparations stay in the result and count towards the limit. So a version that nobody can
+    get is tried on a few members only.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -107,12 +108,14 @@ def next_preparations(
     if rollout.pause is not None or not others:
         return kept
     free = max(0, rollout.strategy.preparing - len(kept))
-    waiting = islice((one.id for one in pending_members(snapshot) if one.id in others), free)
+    waiting = islice(
+        (member.id for member in pending_members(snapshot) if member.id in others), free
+    )
     return (*kept, *(Turn(record.next_id, name, rollout.version, now_ms) for name in waiting))
 
 
 def retry_preparations(rollout: Rollout, turns: Collection[Turn], now_ms: int) -> Rollout:
-    """Let members prepare again."""
+    """Return the rollout with a new attempt for each of these failed prepare steps."""
     preparing = tuple(
         replace(turn, attempt=turn.attempt + 1, at_ms=now_ms) if turn in turns else turn
         for turn in rollout.preparing

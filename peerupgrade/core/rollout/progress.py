@@ -28,12 +28,12 @@ from peerupgrade.core.rollout.turns import turn_progress
 
 
 class MemberProgress(Struct, frozen=True):
-    """A member's part in a rollout.
+    """How far one member is in a rollout.
 
     Attributes:
-        member: as the store knows it.
         state: "done", "skipped", "waiting" or "in_progress".
-        turn_progress: of its upgrade, once begun; before that, of its preparation.
+        turn_progress: The progress of its upgrade once that has begun, and before that of its
+            preparation.
     """
 
     member: Member
@@ -42,7 +42,10 @@ class MemberProgress(Struct, frozen=True):
 
 
 class RolloutView(Struct, frozen=True):
-    """A rollout with the part of each member; `remaining_s` is an estimate, None if unknown."""
+    """A rollout with the progress of each member.
+
+    `remaining_s` is an estimate, or None if there is nothing to base it on.
+    """
 
     rollout: Rollout
     members: tuple[MemberProgress, ...]
@@ -61,16 +64,16 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
         key=lambda member: turn_order(member, record.master, rollout.strategy),
     )
     waiting = pending_names(snapshot)
-    parts = tuple(_part(record, rollout, member, waiting) for member in members)
-    done = sum(part.state == "done" for part in parts)
+    rows = tuple(_part(record, rollout, member, waiting) for member in members)
+    done = sum(row.state == "done" for row in rows)
     remaining_s = _remaining_s(snapshot, rollout, len(waiting))
-    return RolloutView(rollout, parts, done, remaining_s)
+    return RolloutView(rollout, rows, done, remaining_s)
 
 
 def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> float | None:
     """Estimate how long the rollout takes from now on, without pauses and closed windows.
 
-    None before the first node upgrade has ended.
+    The result is None before the first node upgrade has ended.
     """
     if (waiting or rollout.turns) and not rollout.turns_done:
         return None
@@ -118,7 +121,7 @@ def _part(
 
 
 def _failure(rollout: Rollout, member: Member) -> TurnProgress | None:
-    """Return what has failed on a member that the rollout has left out itself."""
+    """Return the failed prepare step for which the rollout has skipped this member, if any."""
     last = member.preparation
     if member.id not in rollout.failed or last is None or last.state is not TurnState.FAILED:
         return None

@@ -1,8 +1,9 @@
 """Slots for operators and their scripts, which share the budget with rollouts (R29).
 
-The store counts slots and unconfirmed members atomically. It does not know whom gossip misses, and
-health changes without it anyway. So these members are counted here, as the master does for a
-rollout, and the store gets the budget that they leave.
+A slot is the permission to take one member down. The store counts slots and unconfirmed members
+atomically. But it does not know which members gossip cannot reach, and a program's health can
+change at any time anyway. So such members are counted here, as the master does for a rollout, and
+the store gets the budget that they leave.
 """
 
 from __future__ import annotations
@@ -26,10 +27,13 @@ _CERTAINLY_DOWN = (Service.AWAY, Service.STANDBY, Service.UNHEALTHY, Service.DRA
 def with_budget_left(
     snapshot: Snapshot, request: TakeSlot, unreachable: Collection[str] = ()
 ) -> TakeSlot:
-    """Return the request with a budget that allows for every member that is down for any reason.
+    """Reduce the budget in a script's request for a slot by the members that are down.
+
+    Only members that the store does not count itself are subtracted, such as unreachable or
+    unhealthy ones.
 
     Raises:
-        RefusedError: these members have used up the budget.
+        RefusedError: These members have used up the budget.
     """
     record, member = snapshot.record, snapshot.members.get(request.id)
     if record is None or member is None or request.id in snapshot.slots:
@@ -55,7 +59,7 @@ def with_budget_left(
 def _reasons_for_being_down(
     snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
 ) -> dict[str, str]:
-    """Return why each member counts towards a budget, in words that follow its name."""
+    """Return why each member counts as down, in words that follow its name."""
     reasons = {}
     for name, member in snapshot.members.items():
         service = service_of(record, member)

@@ -1,7 +1,7 @@
 """Slots that the master takes and returns: permissions to take members down (R29).
 
-One request is for all members that can be taken down together, because each one costs the store and
-the master as much as the cluster is large.
+One request covers all members that can be taken down together, because the cost of each request
+grows with the size of the cluster.
 """
 
 from __future__ import annotations
@@ -26,7 +26,11 @@ def slot_request(
     acknowledged: Collection[str],
     unreachable: Collection[str] = (),
 ) -> TakeSlot | ReturnSlot | None:
-    """Return the next slots to take or return, if any; arguments as for `rollout_decision`."""
+    """Return the master's next request to take or return slots; None if none is needed.
+
+    A slot is the permission to take a member down. `acknowledged` names the members whose slots the
+    store has confirmed to this master, and `unreachable` those that gossip cannot reach.
+    """
     record = snapshot.record
     if record is None or not (record.rollout or snapshot.slots) or not snapshot.verified:
         return None
@@ -44,12 +48,12 @@ def slot_request(
     ]
     if returned:
         first = returned[0]
-        alike = (one.id for one in returned[1:] if replace(one, id=first.id) == first)
+        alike = (other.id for other in returned[1:] if replace(other, id=first.id) == first)
         return replace(first, others=tuple(alike))
     if not has_rollout(snapshot):
         return None
     rollout = snapshot.record.rollout
-    for turn in turns.values():  # whose slot the store has lost
+    for turn in turns.values():  # take a slot again if the store has lost it
         if not has_slot(snapshot, turn.node) and goes_down(snapshot.members.get(turn.node), turn):
             return TakeSlot(turn.node, mine, rollout_budget(snapshot), revision=record.revision)
     members = [
@@ -86,13 +90,16 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
 
 
 def has_slot(snapshot: Snapshot, node_id: str) -> bool:
-    """True if a rollout has a slot for this member."""
+    """True if a rollout, and not an operator's tool, has permission to take this member down."""
     slot = snapshot.slots.get(node_id)
     return slot is not None and bool(slot.rollout_id)
 
 
 def slots_after(snapshot: Snapshot, request: TakeSlot | ReturnSlot, now_ms: int) -> Snapshot:
-    """Return the snapshot after a slot request, because changes of slots are not broadcast."""
+    """Return the snapshot with the slots that a successful request has taken or returned.
+
+    The master must apply this itself, because changes of slots are not broadcast.
+    """
     slots = dict(snapshot.slots)
     for node_id in request.ids:
         slots.pop(node_id, None)

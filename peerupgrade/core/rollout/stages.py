@@ -11,13 +11,13 @@ from peerupgrade.core.rollout.members import last_joined_ms, pending_names, upgr
 
 
 def current_stage(rollout: Rollout) -> RolloutStage | None:
-    """Return the stage that limits the rollout; None if no further one does."""
+    """Return the stage that the rollout is in; None if it has no stages or all are over."""
     stages = parse_stages(rollout.strategy.stages)
     return stages[rollout.stages_done] if rollout.stages_done < len(stages) else None
 
 
 def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members may be upgraded in this stage."""
+    """Return how many more members the rollout may upgrade in its current stage."""
     stage, members = current_stage(rollout), len(snapshot.members)
     if stage is None:
         return members
@@ -25,14 +25,14 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
 
 
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
-    """Return the stage if all its members have been upgraded, and others have not."""
+    """Return the rollout's current stage if it has all its upgrades, and more members wait."""
     if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
     return current_stage(rollout) if pending_names(snapshot) else None
 
 
 def stage_ends_at_ms(snapshot: Snapshot) -> int:
-    """Return when the next stage begins, by the store's clock; 0: nothing waits for a time.
+    """Return when a rollout's next stage begins, by the store's clock; 0 if no time is set.
 
     The time starts again when an upgraded node restarts.
     """
@@ -45,7 +45,7 @@ def stage_ends_at_ms(snapshot: Snapshot) -> int:
 
 
 def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    """Begin the next stage that is larger than what has been upgraded."""
+    """Return the rollout advanced to its first stage that needs more upgraded members."""
     have, members = len(upgraded_names(snapshot)), len(snapshot.members)
     stages = parse_stages(rollout.strategy.stages)
     done = rollout.stages_done

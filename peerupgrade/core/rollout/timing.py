@@ -16,7 +16,10 @@ _RECOVERY_MS = 10_000
 
 
 def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int:
-    """Return when nodes may be taken down next; `now_ms` if they may be now, or for a rollback."""
+    """Return the earliest time at which the start time, windows and freezes allow an upgrade.
+
+    That is `now_ms` if nodes may be taken down now, and always for a rollback.
+    """
     if not rollout.phase.is_careful:  # mutant: turn window
         return now_ms
     strategy = rollout.strategy
@@ -29,10 +32,10 @@ def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int
 
 
 def soaks_until_ms(snapshot: Snapshot) -> int:
-    """Return when the soak time of the upgraded nodes ends, by the store's clock; 0: none runs.
+    """Return until when upgraded nodes must run before the next one is taken down.
 
-    It starts again when a node restarts, so a release that crashes does not spread. Rollbacks have
-    none.
+    This soak time is on the store's clock, and 0 if there is none, as in a rollback. It starts
+    again when a node restarts, so a release that crashes does not spread.
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None
@@ -52,25 +55,29 @@ def recovers_until_ms(member: Member) -> int:
 
 
 def bakes_until_ms(snapshot: Snapshot) -> int:
-    """Return when the bake time ends, provided that all nodes have the version; 0: there is none.
+    """Return until when all nodes must run a rollout's release before it is activated.
 
-    It starts again when a node restarts, and when a paused rollout is resumed.
+    The result assumes that all nodes have the version, and is 0 if the rollout has no such bake
+    time. The time starts again when a node restarts, and when a paused rollout is resumed.
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None
     if rollout is None or not rollout.strategy.bake_ms or not rollout.phase.goes_forward:
         return 0
     installed = groups.by_installed(snapshot)
-    have = frozenset[str]().union(*(n for one, n in installed if one.satisfies(rollout.version)))
+    have = frozenset[str]().union(
+        *(n for version, n in installed if version.satisfies(rollout.version))
+    )
     joined_ms = last_joined_ms(snapshot, have - rollout.skipped_set)
     began_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, joined_ms)
     return began_ms + rollout.strategy.bake_ms
 
 
 def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
-    """True during the bake time, and while programs are not known to be healthy after it.
+    """True while a rollout must not end, because its release has not proved itself yet.
 
-    Without a bake time, this concerns only upgraded nodes that hold the acting version anyway.
+    That is during the bake time, and afterwards while any program is not known to be healthy.
+    Without a bake time, only upgraded nodes count whose health holds the acting version anyway.
     """
     until_ms = bakes_until_ms(snapshot)
     if until_ms:

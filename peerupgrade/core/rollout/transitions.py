@@ -72,15 +72,15 @@ def rollout_decision(
     unreachable: Collection[str] = (),
     failed: Collection[str] = (),
 ) -> Decision | None:
-    """Return the next change of the cluster record, if there is one.
+    """Return the master's next decision about the rollout in progress, if one is due.
 
     Args:
-        snapshot: of the store.
-        now_ms: the store's clock.
-        acknowledged: members whose slot was acknowledged in this mastership, so no failover loses
-            it.
-        unreachable: members that gossip cannot reach.
-        failed: those of them that gossip counts as failed.
+        snapshot: The current state of the cluster.
+        now_ms: The time on the store's clock.
+        acknowledged: The members whose slot the store has confirmed in this mastership, so that no
+            failover loses it.
+        unreachable: The members that gossip suspects or counts as failed.
+        failed: The members that gossip counts as failed.
     """
     if not has_rollout(snapshot) or not snapshot.verified:
         return None
@@ -138,7 +138,7 @@ def rollout_decision(
 def _prepare(
     snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, unreachable: Collection[str]
 ) -> Decision | None:
-    """Let further members prepare, and handle failed preparations."""
+    """Return the decision that lets more members prepare the release, or handles a failure."""
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, unreachable)
     for turn in failed_preparations(snapshot, rollout):
@@ -152,7 +152,10 @@ def _prepare(
 
 
 def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
-    """Remove the turns that are over; estimates are based on those that needed no operator."""
+    """Return the decision that removes finished node upgrades from the rollout, if any.
+
+    Only those that needed no operator count for the estimate of the remaining time.
+    """
     members, record = snapshot.members, snapshot.record
     over = [  # mutant: R29u
         turn
@@ -207,14 +210,14 @@ def _handle_failed_after_upgrade(
     record = snapshot.record
     rollout = record.rollout
     on_probation = rollout.phase is RolloutPhase.PROBATION
-    found = [  # mutant: turn moment
+    troubled = [  # mutant: turn moment
         (member, why)
         for member, why in failed_after_upgrade(snapshot, failed)
         if member.id in failed or on_probation or now_ms >= recovers_until_ms(member)
     ]
-    if not found or not rollout.phase.goes_forward:
+    if not troubled or not rollout.phase.goes_forward:
         return None
-    member, why = found[0]
+    member, why = troubled[0]
     rollback = _roll_back(snapshot, rollout, member, why)
     if rollback is not None or rollout.pause is not None:
         return rollback
@@ -226,7 +229,10 @@ def _handle_failed_after_upgrade(
 def _roll_back(
     snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str
 ) -> Decision | None:
-    """Roll back one member or all; None if the strategy does not ask for it, or it is too late."""
+    """Return the decision to roll back a failed member, or all, as the strategy asks.
+
+    The result is None if the strategy asks for a pause instead, or if the acting version has risen.
+    """
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
     if not rollout.kind.can_be_rolled_back:
         return None
@@ -246,7 +252,10 @@ def _roll_back(
 def _leave_out(
     snapshot: Snapshot, rollout: Rollout, node: str, *, restores: bool = False
 ) -> Rollout:
-    """Skip a member because its upgrade has failed; `restores` as for `abandon_turn`."""
+    """Return the rollout with a member skipped because its upgrade has failed.
+
+    With `restores`, the member first gets its previous version back.
+    """
     skipped = skip_member(snapshot, rollout, node, restores=restores)
     return replace(skipped, failed=tuple(dict.fromkeys((*rollout.failed, node))))
 
@@ -270,7 +279,7 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
 
 
 def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
-    """Begin the next stage, or pause before it if the strategy has no time for this one."""
+    """Begin a rollout's next stage when it is due, or pause if an operator must approve it."""
     stage, record = completed_stage(snapshot, rollout), snapshot.record
     # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):

@@ -26,21 +26,21 @@ def short_note(text: str) -> str:
 
 
 def step_event(step: TurnStep, outcome: StepOutcome, note: str) -> Emit:
-    """Return the event for a step that has ended, or whose result was checked."""
+    """Return the log event for a step of a node upgrade that has ended or was checked."""
     detail = f"{step} {outcome}" + (f": {note}" if note else "")
     return Emit(EventName.STEP, detail, explained(f"The step {step} {_OUTCOMES[outcome]}", note))
 
 
 def turn_progress(member: Member | None, turn: Turn) -> TurnProgress | None:
-    """Return the progress that the member reports for this turn; None before it has begun."""
-    for one in (member.turn_progress, member.preparation) if member is not None else ():
-        if one is not None and one.turn == turn.id:
-            return one
+    """Return the member's reported progress on an order to upgrade; None before it begins."""
+    for progress in (member.turn_progress, member.preparation) if member is not None else ():
+        if progress is not None and progress.turn == turn.id:
+            return progress
     return None
 
 
 def installs_version(turn: Turn, member: Member | None) -> Version | None:
-    """Return the version that the turn installs; None if the member keeps what it has."""
+    """Return the version that a node upgrade installs; None if the member keeps its own."""
     if turn.task:
         return None
     if not turn.abandoned:
@@ -52,19 +52,19 @@ def installs_version(turn: Turn, member: Member | None) -> Version | None:
 
 
 def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
-    """True if a step has failed or its result is unknown, so an operator must decide."""
+    """True if a step of a node upgrade failed or has no known result, and needs an operator."""
     if progress is None or progress.state not in _STOPPED:
         return False
     return progress.attempt >= turn.attempt and not progress.is_abandoned(turn)
 
 
 def drain_waits(progress: TurnProgress) -> bool:
-    """True if a drain step has said what it waits for; that may take days."""
+    """True if a node's drain step has reported that it is waiting, which may take days."""
     return progress.step is TurnStep.DRAIN and bool(progress.note)
 
 
 def is_over(member: Member | None, turn: Turn) -> bool:
-    """True if the upgrade is complete or the member has left the cluster."""
+    """True if a node upgrade has ended, or its member has left the cluster."""
     progress = turn_progress(member, turn)
     return member is None or (progress is not None and progress.is_over)
 
@@ -78,7 +78,7 @@ def goes_down(member: Member | None, turn: Turn) -> bool:
 
 
 def turn_text(turn: Turn, member: Member | None) -> str:
-    """Describe the step that the member reports."""
+    """Describe the state of a node upgrade for the history, as in "n1: install failed"."""
     progress = turn_progress(member, turn)
     if progress is None:
         return f"{turn.node}: it has left the cluster"
