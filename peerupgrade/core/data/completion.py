@@ -26,16 +26,19 @@ _NO_SCOPE: _Scope = (0, "", ())
 
 @dataclass(slots=True)
 class ConversionWatch:
-    """What one mastership knows about the conversion."""
+    """The master's record of which collections were scanned and found fully converted."""
 
     _read_after: int = 0  # the raise that had settled when the counters were read
-    _scope: _Scope = _NO_SCOPE  # of the scans
+    _scope: _Scope = _NO_SCOPE  # the raise and the servers for which the scans are valid
     _scanned: frozenset[str] = frozenset()
     _confirming: _Scope | None = None  # what the pending commit proves once it is durable
     _confirmed: _Scope = _NO_SCOPE
 
     def snapshot_read(self, snapshot: Snapshot) -> None:
-        """Note whether the counters were read after the raise had settled."""
+        """Note whether a new snapshot's counters were read after all members had switched.
+
+        Only then can they prove that no older document is left.
+        """
         record = snapshot.record
         settled = record is not None and record.is_settled and not snapshot.missing_partitions
         self._read_after = record.raised_revision if record is not None and settled else 0
@@ -46,7 +49,7 @@ class ConversionWatch:
             self._scanned |= {collection}
 
     def commit_begins(self, snapshot: Snapshot, *, proves_data: bool) -> None:
-        """Note whether the next commit, once durable, proves that the replicas have all data."""
+        """Note whether the master's next commit is to prove that replicas have all conversions."""
         self._confirming = _scope_of(snapshot) if proves_data else None  # mutant: R18b
 
     def commit_is_durable(self) -> None:
@@ -55,7 +58,7 @@ class ConversionWatch:
             self._confirmed = self._confirming
 
     def has_current_counters(self, snapshot: Snapshot) -> bool:
-        """True if the snapshot's counters were read after the raise had settled."""
+        """True if the snapshot's counters of documents were read after all members had switched."""
         return self._read_after == _scope_of(snapshot)[0]
 
     def scanned_collections(self, snapshot: Snapshot) -> frozenset[str]:
@@ -63,13 +66,16 @@ class ConversionWatch:
         return self._scanned if self._scope == _scope_of(snapshot) else frozenset()
 
     def is_durable(self, snapshot: Snapshot) -> bool:
-        """True if the replicas have everything that was written until the end of the scans."""
+        """True if the replicas have all writes up to the end of the scans for older documents."""
         return self._confirmed == _scope_of(snapshot)
 
     def next_request(
         self, snapshot: Snapshot, now_ms: int, epoch: int, token: str
     ) -> ReadSnapshot | Audit | None:
-        """Return the next request that brings the data version closer; None: poll again later."""
+        """Return the master's next request to check that all shared data is converted.
+
+        None means that the conversion is not far enough, so the master should poll again later.
+        """
         if not self.has_current_counters(snapshot):
             return ReadSnapshot()
         if self._scope != _scope_of(snapshot):
@@ -84,7 +90,10 @@ class ConversionWatch:
 
 
 def is_data_pending(snapshot: Snapshot) -> bool:
-    """True between the settling of a raise and the rise of the data version."""
+    """True after all members have switched, while the data version has yet to follow.
+
+    It is false while the store is unverified, or the number of partitions changes.
+    """
     record = snapshot.record
     if record is None or not snapshot.verified:
         return False

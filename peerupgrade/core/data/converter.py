@@ -35,10 +35,10 @@ _CHECK_S = 0.5
 
 @dataclass(slots=True)
 class Converter:
-    """Converts shared data; idle while there is nothing to convert.
+    """Converts shared data to the formats of the acting version, in batches ("shares").
 
     Attributes:
-        formats: collection -> the formats that this program knows.
+        formats: The formats that this program knows, by collection.
     """
 
     timers: Timers
@@ -60,12 +60,10 @@ class Converter:
     def reconcile(
         self, now: float, due: Origin | None, record: ClusterRecord | None
     ) -> list[Effect]:
-        """Start or stop converting. Called after every input.
+        """Start or stop converting shared data. This is called after every input.
 
-        Args:
-            now: the node's clock.
-            due: the origin under which this node converts now; None: it does not.
-            record: the record on disk.
+        `due` is the membership and acting version under which this node should convert now, or None
+        if it should not. `record` is the cluster record on its disk.
         """
         if due == self._origin:
             return []
@@ -75,8 +73,10 @@ class Converter:
         if due is None or record is None or record.acting is None:
             return []
         self._scheme, self._oldest = record.scheme, record.data
-        found = ((name, target_format(self.formats[name], record.acting)) for name in self.formats)
-        targets = sorted((name, target) for name, target in found if target)
+        candidates = (
+            (name, target_format(self.formats[name], record.acting)) for name in self.formats
+        )
+        targets = sorted((name, target) for name, target in candidates if target)
         self._targets = tuple(targets)
         if not record.data_layout.is_own_store:
             # Every node begins elsewhere, so that they convert several partitions at the same time.
@@ -90,7 +90,7 @@ class Converter:
         return self.resume(now)
 
     def resume(self, now: float) -> list[Effect]:
-        """Continue after a pause."""
+        """Continue converting shared data after a pause."""
         if self._origin is None:
             return []
         if self._share is not None:
@@ -99,15 +99,15 @@ class Converter:
         return self._request_share()
 
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
-        """Handle the reply to a request for a share."""
+        """Handle the store's reply to a request for the next batch of documents to convert."""
         if call != self._calls or self._origin is None:
             return []
         if not isinstance(reply, Share):
             return self._next_collection(now)
         name, _ = self._queue[0]
         known = self.formats[split_part_name(name)[0]]
-        found = {format_version(self._scheme, document.format) for _, document in reply.documents}
-        if any(one not in known and not self._is_forgotten(one) for one in found):
+        stored = {format_version(self._scheme, document.format) for _, document in reply.documents}
+        if any(format_ not in known and not self._is_forgotten(format_) for format_ in stored):
             # Some documents are newer than this program, so it leaves the collection to others.
             self._targets = tuple(target for target in self._targets if target[0] != name)
             return self._next_collection(now)
@@ -119,7 +119,9 @@ class Converter:
         return self._convert(reply)
 
     def _is_forgotten(self, format_: Version | None) -> bool:
-        """True for a format older than the data version, which only a server that lost writes has.
+        """True for a format that is older than the data version, so that none should be left.
+
+        Only a server that has lost writes has such documents.
 
         No member need be able to read it. It is converted nevertheless: if that fails, the document
         is parked, and an operator hears of it.
@@ -134,7 +136,7 @@ class Converter:
         took_s: float,
         latency: ObservedLatency,
     ) -> list[Effect]:
-        """Return a converted share to the store, and request the next one."""
+        """Send a converted batch of documents to the store, and request the next one."""
         share = self._share
         if call != self._calls or self._origin is None or share is None:
             return []

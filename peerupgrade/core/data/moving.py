@@ -14,18 +14,18 @@ from peerupgrade.core.messages.replies import Moved
 from peerupgrade.core.messages.requests import MoveDocuments
 from peerupgrade.core.model.snapshot import Snapshot
 
-_PARTS_MAX = 16  # that one request concerns
-_DOCUMENTS = 500  # about, for each of them
-_PAUSE_SHARE = 2.0  # of the duration of a request
+_PARTS_MAX = 16  # parts of collections in one request
+_DOCUMENTS = 500  # about how many documents of each part one request moves
+_PAUSE_SHARE = 2.0  # the pause after a request, as a multiple of its duration
 
 
 @dataclass(slots=True)
 class MoveWatch:
-    """What one mastership knows about the move.
+    """The master's progress in moving documents to a new set of partitions.
 
     Attributes:
-        full: move at full speed regardless of the application.
-        not_before_s: when the next request is due, by the node's clock.
+        full: Whether to move at full speed, regardless of the application.
+        not_before_s: When the next request is due, by the node's clock.
     """
 
     full: bool = False
@@ -36,7 +36,7 @@ class MoveWatch:
     _asked_s: float = 0.0
 
     def next_request(self, now: float, snapshot: Snapshot) -> MoveDocuments | None:
-        """Return the next request; None if all documents are moved, or their number is unknown."""
+        """Return the next request to move documents; None if none is known to be left."""
         assert snapshot.record is not None
         if self._layout != snapshot.record.layout:
             self._layout, self._cursors, self._empty = snapshot.record.layout, {}, frozenset()
@@ -48,7 +48,7 @@ class MoveWatch:
         return MoveDocuments(parts, _DOCUMENTS)
 
     def moved(self, now: float, reply: Moved) -> None:
-        """Note the progress."""
+        """Note how far a request has moved the documents, and when the next one is due."""
         self._cursors = self._cursors | {part: cursor for part, (cursor, _) in reply.parts.items()}
         # mutant: R39 emptied
         self._empty |= {part for part, (_, left) in reply.parts.items() if not left}
@@ -56,7 +56,7 @@ class MoveWatch:
         self.not_before_s = now + pause_s
 
     def is_complete(self, snapshot: Snapshot) -> bool:
-        """True once every part of the old layout has been seen empty."""
+        """True once all old partitions have been seen empty, so that the move is complete."""
         record = snapshot.record
         if record is None or not record.is_moving or snapshot.unmoved is None:
             return False

@@ -23,20 +23,26 @@ _PAUSE_SHARES = 2.0  # pause after a share without measurements, relative to its
 
 @dataclass(slots=True)
 class Pace:
-    """The current speed; `full`: convert at full speed regardless of the application."""
+    """The speed at which a node converts shared data.
+
+    With `full`, it converts at full speed regardless of the application.
+    """
 
     full: bool = False
     rate_per_s: float = _RATE_FIRST
 
     @property
     def share_documents(self) -> int:
-        """About how many documents the next share should cover."""
+        """About how many documents to convert in the next batch."""
         if self.full:
             return _SHARE_MAX
         return max(_SHARE_MIN, min(_SHARE_MAX, round(self.rate_per_s * _SHARE_S)))
 
     def pause_s(self, documents: int, took_s: float, latency: ObservedLatency) -> float:
-        """Return the pause after a share, from its size, its duration and the observed latency."""
+        """Adapt the speed after a converted batch, and return the seconds to pause.
+
+        The speed falls if the application's latency has risen, and grows otherwise.
+        """
         if self.full:
             return 0.0
         if not latency.baseline_s:

@@ -68,7 +68,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 
 
 class Question(Struct, frozen=True):
-    """A request to one server; `place`: None for the cluster's own store."""
+    """A request to one server: a partition, or the cluster's own store if `place` is None."""
 
     place: Place | None
     request: ServerRequest
@@ -84,18 +84,17 @@ Dialogue: TypeAlias = Generator[Sequence[Question], Sequence[Reply], _T]
 
 
 def concerns_partitions(request: Request) -> bool:
-    """True for a request that can concern more than the cluster's own store."""
+    """True if a request may have to be sent to partitions of the shared data, too."""
     if isinstance(request, Commit):
         return bool(request.partitions)
     return isinstance(request, _OF_PARTITIONS)
 
 
 def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
-    """Return the questions of a request.
+    """Split a request into questions to the servers that it concerns, as a generator.
 
-    Args:
-        request: any.
-        record: the newest known one. If it is outdated, the replies correct it.
+    The generator yields questions, is sent their replies, and returns the reply to the whole
+    request. `record` is the newest known cluster record. If it is outdated, the replies correct it.
     """
     match request:
         case Write():
@@ -123,7 +122,7 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
 
 
 def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> ClusterRecord:
-    """Return which of two documents says where shared data is.
+    """Return the one of two cluster records that says where the shared data is.
 
     A store can lose its latest record. Until it was verified again, or another cluster has formed
     there, the lost one counts.
@@ -139,7 +138,10 @@ def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> Cluste
 def execute_dialogue(
     request: Request, record: ClusterRecord | None, answer: Callable[[Question], Reply]
 ) -> Reply:
-    """Carry out a request by servers that answer at once; `record` as for `dialogue`."""
+    """Carry out a request that may concern several partitions, with servers in memory.
+
+    `answer` replies to each question at once, and `record` is the newest known cluster record.
+    """
     asking = dialogue(request, record)
     replies: Sequence[Reply] | None = None
     while True:
@@ -151,10 +153,11 @@ def execute_dialogue(
         replies = [answer(question) for question in questions]
 
 
-_UNKNOWN = ClusterRecord("")  # before the first reply: the store has all data, or refuses
-_NAMES_PLACE = "@"  # cursors that start with it do
-_START, _COMPLETE = "0", ""  # cursors in one place
-_SCANNED_AT_ONCE = 8  # places
+# Stands in before the first reply. Then the cluster's store either has all data, or refuses.
+_UNKNOWN = ClusterRecord("")
+_NAMES_PLACE = "@"  # the prefix of a cursor that also says which partitions it is in
+_START, _COMPLETE = "0", ""  # the first and the final cursor within one partition
+_SCANNED_AT_ONCE = 8  # partitions
 
 
 def _ask(place: Place | None, request: ServerRequest) -> Dialogue[Reply]:
@@ -166,7 +169,7 @@ def _ask(place: Place | None, request: ServerRequest) -> Dialogue[Reply]:
 
 
 def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
-    """Write to the current layout. A refusal can mean that there is another one now."""
+    """Write documents to their partition, and try again if the layout has changed meanwhile."""
     renewed: int | None = None  # the layout for which a refusal has been looked into
     copied = set[int]()  # changes whose documents were copied
     while not record.is_closed:
@@ -183,15 +186,18 @@ def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
         if not may_be_outdated or renewed == record.layout:
             return reply
         renewed = record.layout
-        found = yield from _newest_record(place, request.origin.id)
-        if not isinstance(found, ClusterRecord):
-            return found
-        record, copied = found, set()
+        newest = yield from _newest_record(place, request.origin.id)
+        if not isinstance(newest, ClusterRecord):
+            return newest
+        record, copied = newest, set()
     return Stale("layout")
 
 
 def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
-    """Return the place of all changes of a write."""
+    """Return the partition that holds all keys of a write; `Scattered` if there are several.
+
+    None stands for the cluster's own store.
+    """
     places: dict[Place | None, str] = {}  # -> the first key there
     for change in request.changes:
         places.setdefault(layout.place_of(change.key), change.key)
@@ -201,7 +207,7 @@ def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
 
 
 def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
-    """Copy one document from the earlier layout, because a write depends on it."""
+    """Copy one document from its old partition to its new one, because a write depends on it."""
     now, earlier = record.layouts
     reply = yield from _ask(earlier.place_of(key), Fetch(request.collection, (key,)))
     if not isinstance(reply, Fetched):
@@ -211,7 +217,7 @@ def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
 
 
 def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord | Reply]:
-    """Return the current record, after the fence of the place has been renewed with it."""
+    """Read the current cluster record, and pass it on to the partition if one is given."""
     if place is None:
         reply = yield from _ask(None, ReadRecord())
         view = reply if isinstance(reply, View) else None
@@ -222,32 +228,44 @@ def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord |
 
 
 def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
-    """Look into the newest layout first, and again if a document has left the earlier one."""
+    """Read documents by key from their partitions, even while they are being moved.
+
+    A key is looked up in the new layout, then in the old one, and then in the new one again,
+    because the document may have moved in between.
+    """
     layouts = record.layouts  # mutant: R39 first
-    found: dict[str, StoredDocument | None] = {}
+    documents: dict[str, StoredDocument | None] = {}
     for layout in (*layouts, *layouts[:-1]):  # mutant: R39 reads
-        parts: dict[Place | None, list[str]] = {}
+        keys_by_place: dict[Place | None, list[str]] = {}
         for key in request.keys:
-            if key not in found:
-                parts.setdefault(layout.place_of(key), []).append(key)
-        if not parts:
+            if key not in documents:
+                keys_by_place.setdefault(layout.place_of(key), []).append(key)
+        if not keys_by_place:
             break
         replies = yield [
-            Question(place, Fetch(request.collection, tuple(keys))) for place, keys in parts.items()
+            Question(place, Fetch(request.collection, tuple(keys)))
+            for place, keys in keys_by_place.items()
         ]
-        for keys, reply in zip(parts.values(), replies, strict=True):
+        for keys, reply in zip(keys_by_place.values(), replies, strict=True):
             if not isinstance(reply, Fetched):
                 return reply
             known = zip(keys, reply.documents, strict=True)
-            found |= {key: one for at, (key, one) in enumerate(known) if one or at in reply.expired}
-    expired = (at for at, key in enumerate(request.keys) if key in found and found[key] is None)
-    return Fetched(tuple(found.get(key) for key in request.keys), tuple(expired))
+            documents |= {
+                key: document
+                for at, (key, document) in enumerate(known)
+                if document or at in reply.expired
+            }
+    expired = (
+        at for at, key in enumerate(request.keys) if key in documents and documents[key] is None
+    )
+    return Fetched(tuple(documents.get(key) for key in request.keys), tuple(expired))
 
 
 def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
-    """Scan some places at the same time, then the next ones; those of an earlier layout first.
+    """Read the next documents of a collection, from several partitions at a time.
 
-    A document that is moved meanwhile is found in the later one.
+    The partitions of an earlier layout come first, so a document that is moved meanwhile is found
+    in the later one.
     """
     layouts = sorted(record.layouts, key=lambda layout: layout.number)
     at = _position(request.cursor, layouts[0], record)
@@ -256,26 +274,26 @@ def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
     replies = yield [
         Question(place, replace(request, cursor=cursor, count=count)) for place, cursor in open_
     ]
-    found: list[tuple[str, StoredDocument]] = []
+    documents: list[tuple[str, StoredDocument]] = []
     following = dict.fromkeys(at.places, _COMPLETE)
     for (place, _), reply in zip(open_, replies, strict=True):
         if not isinstance(reply, Scanned):
             return reply
-        found += reply.documents
+        documents += reply.documents
         following[place] = _COMPLETE if reply.cursor == _START else reply.cursor
     if any(following.values()):
-        return Scanned(_cursor(replace(at, cursors=tuple(following.values()))), tuple(found))
+        return Scanned(_cursor(replace(at, cursors=tuple(following.values()))), tuple(documents))
     further = [_first_places(at.layout, at.first + _SCANNED_AT_ONCE)]
     # mutant: R39 scan
-    further += [_first_places(one) for one in layouts if one.number > at.layout.number]
-    later = next((one for one in further if one.places), None)
-    return Scanned(_START if later is None else _cursor(later), tuple(found))
+    further += [_first_places(other) for other in layouts if other.number > at.layout.number]
+    later = next((other for other in further if other.places), None)
+    return Scanned(_START if later is None else _cursor(later), tuple(documents))
 
 
 class _Position(Struct, frozen=True):
-    """Where a scan is: in some places of a layout, beginning with the partition `first`.
+    """The position of a scan in a group of partitions, which begins with number `first`.
 
-    `cursors`: one for each; `_COMPLETE` after the last document.
+    `cursors` has one cursor for each of them, which is `_COMPLETE` after its last document.
     """
 
     layout: Layout
@@ -288,19 +306,19 @@ class _Position(Struct, frozen=True):
 
 
 def _first_places(layout: Layout, first: int = 0) -> _Position:
-    """Return the beginning of the places from `first` on."""
+    """Return the position at which a scan of the partitions from `first` on begins."""
     at = _Position(layout, first, ())
     return replace(at, cursors=(_START,) * len(at.places))
 
 
 def is_elsewhere(cursor: str, following: str) -> bool:
-    """True if a scan has left the places in which it was."""
+    """True if the `following` cursor of a scan is in other partitions than `cursor`."""
     where = cursor.partition(":")[0]
     return where.startswith(_NAMES_PLACE) and where != following.partition(":")[0]
 
 
 def _position(cursor: str, first: Layout, record: ClusterRecord) -> _Position:
-    """Return where a scan is; the reverse of `_cursor`."""
+    """Decode the cursor of a scan into its partitions and the position in each."""
     if cursor == _START:
         return _first_places(first)
     if not cursor.startswith(_NAMES_PLACE):
@@ -321,7 +339,10 @@ def _cursor(at: _Position) -> str:
 
 
 def _ask_part(request: Convert | Audit, record: ClusterRecord) -> Dialogue[Reply]:
-    """Ask the partition of a part of a collection; renew its fence if that refuses the writer."""
+    """Send a conversion or an audit to the partition that it concerns.
+
+    If the partition refuses a conversion, it gets the current cluster record and is asked again.
+    """
     collection, partition = split_part_name(request.collection)
     if partition is None:
         return (yield from _ask(None, request))
@@ -335,7 +356,7 @@ def _ask_part(request: Convert | Audit, record: ClusterRecord) -> Dialogue[Reply
 
 
 class _Page(Struct, frozen=True):
-    """Some documents of one part, and the cursor after them."""
+    """Some documents that were read from an old partition, and the cursor after them."""
 
     part: str
     collection: str
@@ -344,7 +365,7 @@ class _Page(Struct, frozen=True):
 
 
 def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
-    """Copy some documents from each part of the earlier layout, then remove them there (R39).
+    """Copy some documents from the old partitions to the new ones, then remove them (R39).
 
     A server that does not answer delays only its own documents.
     """
@@ -375,20 +396,22 @@ def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
 def _read_pages(
     request: MoveDocuments, earlier: Layout
 ) -> Dialogue[tuple[list[_Page], Reply | None]]:
-    """Read some documents of each part; the second result is a failure, if there was one."""
-    parts = [(name, *_part_of(name, earlier)) for name, _ in request.parts]
+    """Read some documents from each old partition; also return a failed reply, if any."""
+    sources = [(name, *_part_of(name, earlier)) for name, _ in request.parts]
     replies = yield [
         Question(place, Scan(collection, cursor, request.count, expired=True))
-        for (_, collection, place), (_, cursor) in zip(parts, request.parts, strict=True)
+        for (_, collection, place), (_, cursor) in zip(sources, request.parts, strict=True)
     ]
-    answered = zip(parts, replies, strict=True)
-    pages = [_Page(*part, found) for part, found in answered if isinstance(found, Scanned)]
+    answered = zip(sources, replies, strict=True)
+    pages = [
+        _Page(*source, scanned) for source, scanned in answered if isinstance(scanned, Scanned)
+    ]
     failure = next((reply for reply in replies if not isinstance(reply, Scanned)), None)
     return pages, failure
 
 
 def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, str]]]:
-    """Copy documents to the current layout; return collection and key of those that are durable."""
+    """Copy documents to their new partitions; return collection and key of the durable copies."""
     copies: dict[tuple[str, Place | None], list[tuple[str, StoredDocument | None]]] = {}
     for page in pages:
         for key, stored in page.found.documents:
@@ -405,13 +428,13 @@ def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, st
             copied |= {(collection, key) for key, _ in documents}
         elif isinstance(reply, Stale):
             outdated.append(place)
-    if outdated:  # it can have failed over
+    if outdated:  # these partitions may have failed over
         yield from _renew(outdated)
     return copied
 
 
 def _part_of(name: str, layout: Layout) -> tuple[str, Place | None]:
-    """Return the collection and the place of a part."""
+    """Return the collection and the partition that the name of a collection's part stands for."""
     collection, partition = split_part_name(name)
     return collection, None if partition is None else Place(layout, partition)
 
@@ -420,7 +443,11 @@ def _part_of(name: str, layout: Layout) -> tuple[str, Place | None]:
 
 
 def _renew(places: Sequence[Place | None], writer: str = "") -> Dialogue[Sequence[Reply]]:
-    """Renew fences; the reply is `Done` for each partition that has the current record."""
+    """Give partitions the current cluster record and the membership of `writer`.
+
+    This renews their "fence", by which they refuse outdated writes. The reply is `Done` for each
+    partition that has the record.
+    """
     replies = yield from _renew_once(places, writer)
     answered = list(zip(places, replies, strict=True))
     outdated = [place for place, reply in answered if isinstance(reply, Conflict)]
@@ -432,16 +459,17 @@ def _renew(places: Sequence[Place | None], writer: str = "") -> Dialogue[Sequenc
 
 def _renew_once(places: Sequence[Place | None], writer: str) -> Dialogue[Sequence[Reply]]:
     seen = yield [Question(place, ReadRecord()) for place in places]
-    # Only now, because a partition may have lost what was known before.
-    (found,) = yield [Question(None, ReadMember(writer))]
-    if not isinstance(found, MemberRead):
-        return [found] * len(places)
-    record = found.view.record
-    if record is None or not found.view.verified:
+    # The record is read second, so that it is at least as new as anything that a partition has
+    # lost.
+    (read,) = yield [Question(None, ReadMember(writer))]
+    if not isinstance(read, MemberRead):
+        return [read] * len(places)
+    record = read.view.record
+    if record is None or not read.view.verified:
         return [Failed("the cluster's store is not verified yet")] * len(places)
     answering = [
         Question(
-            place, Fence(view.identity, record, writer, found.incarnation, found.members_revision)
+            place, Fence(view.identity, record, writer, read.incarnation, read.members_revision)
         )
         for place, view in zip(places, seen, strict=True)
         if isinstance(view, View)
@@ -469,45 +497,45 @@ def _read_all() -> Dialogue[Reply]:
 def _read_partitions(snapshot: Snapshot, record: ClusterRecord) -> Dialogue[Snapshot]:
     places = record.data_layout.places
     replies = yield [Question(place, ReadSnapshot()) for place in places]
-    parts = dict(zip(places, replies, strict=True))
-    answered = [place for place in places if isinstance(parts[place], SnapshotRead)]
-    outdated = [place for place in answered if not _is_current(parts[place], record)]
+    by_place = dict(zip(places, replies, strict=True))
+    answered = [place for place in places if isinstance(by_place[place], SnapshotRead)]
+    outdated = [place for place in answered if not _is_current(by_place[place], record)]
     if outdated:
         yield from _renew(outdated)
         again = yield [Question(place, ReadSnapshot()) for place in outdated]
-        parts |= zip(outdated, again, strict=True)
-    found = {
+        by_place |= zip(outdated, again, strict=True)
+    current = {
         place: part.snapshot
-        for place, part in parts.items()
+        for place, part in by_place.items()
         if isinstance(part, SnapshotRead) and _is_current(part, record)
     }
     collections = {
         part_name(name, place.partition): view
-        for place, part in found.items()
+        for place, part in current.items()
         if place is not None
         for name, view in part.collections.items()
     }
-    identities = tuple(found[place].identity if place in found else "" for place in places)
+    identities = tuple(current[place].identity if place in current else "" for place in places)
     return replace(snapshot, collections=collections, partitions=identities)
 
 
 def _read_unmoved(snapshot: Snapshot, earlier: Layout) -> Dialogue[dict[str, int] | None]:
-    """Count the documents of an earlier layout, by part; None if a server does not answer."""
+    """Count the documents that are left in the old partitions; None if one does not answer."""
     if earlier.is_own_store:
         return {name: sum(view.counts.values()) for name, view in snapshot.collections.items()}
     replies = yield [Question(place, ReadSnapshot()) for place in earlier.places]
-    found = [reply.snapshot for reply in replies if isinstance(reply, SnapshotRead)]
-    if len(found) < len(replies):
+    snapshots = [reply.snapshot for reply in replies if isinstance(reply, SnapshotRead)]
+    if len(snapshots) < len(replies):
         return None
     return {
         part_name(name, partition): sum(view.counts.values())
-        for partition, part in enumerate(found)
+        for partition, part in enumerate(snapshots)
         for name, view in part.collections.items()
     }
 
 
 def _is_current(reply: Reply, record: ClusterRecord) -> bool:
-    """True if a partition has been read under this record, or under a newer one."""
+    """True if a partition's reply shows that it has this cluster record, or a newer one."""
     part: Snapshot | None = reply.snapshot if isinstance(reply, SnapshotRead) else None
     if part is None or part.record is None or not part.verified:
         return False
@@ -525,7 +553,9 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
     if record is None or record.data_layout.is_own_store:
         return reply
     replies = yield from _renew(record.data_layout.places, request.id)
-    missing = [str(one) for one, renewed in enumerate(replies) if not isinstance(renewed, Done)]
+    missing = [
+        str(number) for number, renewed in enumerate(replies) if not isinstance(renewed, Done)
+    ]
     if missing:  # mutant: R38 excluded
         return Failed(
             f"{request.id} was excluded, but its late writes may still arrive in the partitions"
@@ -538,7 +568,7 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
 
 
 def _commit(request: Commit) -> Dialogue[Reply]:
-    """Commit a record, once the replicas of the partitions have all data that it relies on."""
+    """Commit a cluster record, once the partitions' replicas have the data that it relies on."""
     durable = True
     if request.partitions:
         places = request.record.layouts[-1].places  # where the data was until now
@@ -547,18 +577,19 @@ def _commit(request: Commit) -> Dialogue[Reply]:
             for place, identity in zip(places, request.partitions, strict=True)
         ]
         replies = yield fences
-        if not all(isinstance(one, Done) for one in replies):
+        if not all(isinstance(answer, Done) for answer in replies):
             return Failed("a partition has lost its server, or does not answer")
         # mutant: R38 replicas
-        durable = all(isinstance(one, Done) and one.durable for one in replies)
+        durable = all(isinstance(answer, Done) and answer.durable for answer in replies)
     reply = yield from _ask(None, request)
     return replace(reply, durable=reply.durable and durable) if isinstance(reply, Done) else reply
 
 
 def _announce(request: SetRepartition) -> Dialogue[Reply]:
-    """Announce another layout, unless it has been used: a store can lose the record that says so.
+    """Announce a new number of partitions, unless those partitions were used before.
 
-    Its partitions would keep their old documents, and ignore the copies of newer ones.
+    That can happen if the store has lost the record of an earlier change. The partitions would keep
+    their old documents, and ignore the copies of newer ones.
     """
     view = yield from _ask(None, ReadRecord())
     if not isinstance(view, View) or view.record is None or view.record.repartition is not None:
@@ -575,7 +606,7 @@ def _announce(request: SetRepartition) -> Dialogue[Reply]:
 
 
 def _resolve(request: Resolve) -> Dialogue[Reply]:
-    """Decide about failed documents in all partitions, or in that of the key."""
+    """Apply an operator's decision about unconvertible documents in their partitions."""
     view = yield from _ask(None, ReadRecord())
     record = view.record if isinstance(view, View) else None
     if isinstance(view, View) and record is not None and record.repartition is not None:

@@ -19,16 +19,15 @@ from peerupgrade.errors import ConfigError
 
 
 class CollectionProgress(Struct, frozen=True):
-    """Progress of one collection.
+    """The progress of converting one collection to a newer format.
 
     Attributes:
-        collection: its name.
-        target: the format to convert to; "": no member knows it.
-        view: the store's counters.
-        total: number of records.
-        left: records still to convert, except those that have failed.
-        remaining_s: an estimate; None: unknown.
-        parts: names of its parts, one in each partition of the shared data.
+        target: The format to convert to; "" if no member knows it.
+        view: The store's counters.
+        total: The number of documents.
+        left: The number of documents still to convert, except those that have failed.
+        remaining_s: The estimated time that is left; None if it is unknown.
+        parts: The names of its parts, one in each partition of the shared data.
     """
 
     collection: str
@@ -41,16 +40,14 @@ class CollectionProgress(Struct, frozen=True):
 
     @property
     def share(self) -> float:
-        """Converted share of the records, from 0 to 1."""
+        """The converted fraction of the documents, from 0 to 1."""
         return 1.0 if not self.total else (self.total - self.left) / self.total
 
 
 def format_version(scheme: str, format_: str) -> Version | None:
-    """Return the version that introduced a format; None if this release cannot parse it.
+    """Parse the format stored with a document as a version; None if that is not possible.
 
-    Args:
-        scheme: of the cluster record.
-        format_: as stored with a record.
+    `scheme` is the text of the version scheme in the cluster record.
     """
     try:
         return parse_scheme(scheme).parse(format_)
@@ -59,14 +56,17 @@ def format_version(scheme: str, format_: str) -> Version | None:
 
 
 def target_format(formats: Iterable[Version], acting: Version) -> str:
-    """Return the format that is written at an acting version; "" if there was none yet."""
+    """Return the newest of the formats that is not above the acting version; "" if none is."""
     fitting = [version for version in formats if version <= acting]
     newest = max(fitting, key=lambda version: (version, version.text), default=None)
     return newest.text if newest is not None else ""
 
 
 def conversion_progress(snapshot: Snapshot, now_ms: int) -> list[CollectionProgress]:
-    """Return the progress of every collection with records; `now_ms`: the store's clock."""
+    """Return how far each collection is converted to the formats of the acting version.
+
+    Empty collections are left out. `now_ms` is the time on the store's clock.
+    """
     record = snapshot.record
     if record is None or record.acting is None:
         return []
@@ -76,7 +76,10 @@ def conversion_progress(snapshot: Snapshot, now_ms: int) -> list[CollectionProgr
 def conversion_progress_to(
     snapshot: Snapshot, version: Version, now_ms: int
 ) -> list[CollectionProgress]:
-    """Return the progress towards the formats of any version, estimated by the last conversion."""
+    """Return how far each collection is converted to the formats of the given version.
+
+    The remaining time is estimated from the speed of the last conversion.
+    """
     return [
         _progress(snapshot, name, view, version, now_ms)
         for name, view in sorted(snapshot.whole_collections.items())
@@ -87,7 +90,7 @@ def conversion_progress_to(
 def _progress(
     snapshot: Snapshot, name: str, view: CollectionView, version: Version, now_ms: int
 ) -> CollectionProgress:
-    parts = tuple(sorted(snapshot.parts[name]))
+    part_names = tuple(sorted(snapshot.parts[name]))
     # An older release cannot know newer formats.
     # mutant: R13f
     able = [member for member in snapshot.members.values() if member.installed >= version]
@@ -98,7 +101,7 @@ def _progress(
     took_s = (now_ms - view.started_at_ms) / 1000
     known_rate = view.converted > 0 and view.started_at_ms > 0 and took_s > 0
     remaining_s = left * took_s / view.converted if known_rate else None
-    return CollectionProgress(name, target, view, total, left, remaining_s, parts)
+    return CollectionProgress(name, target, view, total, left, remaining_s, part_names)
 
 
 # --- hooks of the application -------------------------------------------------------------
@@ -120,7 +123,11 @@ class HookProgress(Struct, frozen=True):
 
 @once_for_each
 def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
-    """Return the versions whose hooks are due: members have or had some, or some have begun."""
+    """Return the versions whose hooks must run in the current phase of the upgrade.
+
+    A version counts if a member has hooks for it or has announced some, or if one of its hooks has
+    begun and not finished.
+    """
     record = snapshot.record
     job = record.job if record is not None else None
     if record is None or job is None:
@@ -143,11 +150,11 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
 
 
 def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedRecord:
-    """Return the record of a raise, extended by the hooks that its members have for it.
+    """Return the cluster record with a note of the hooks that members have for this raise.
 
     The hooks remain due even if the programs that have them leave, or are rolled back.
     """
-    found = {
+    hooks = {
         (phase, version)
         for member in snapshot.members.values()
         if member.steps
@@ -155,11 +162,11 @@ def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedReco
         for version in hook_versions(member, phase)
         if record.acting < version <= record.floor
     }
-    return replace(record, announced_steps=tuple(sorted({*record.announced_steps, *found})))
+    return replace(record, announced_steps=tuple(sorted({*record.announced_steps, *hooks})))
 
 
 def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
-    """Return the serving members that have all of these hooks."""
+    """Return the serving members that can run the due hooks of all the `wanted` versions."""
     job = snapshot.record.job if is_formed(snapshot) else None
     if job is None:
         return []
@@ -172,7 +179,7 @@ def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[s
 
 
 def hook_versions(member: Member, phase: str) -> frozenset[Version]:
-    """Return the versions for which a member has hooks."""
+    """Return the versions for which a member has hooks in this phase."""
     if has_command(member, phase):  # a member that is away reports a new version, but no hooks
         return frozenset((member.installed,))
     return frozenset(member.steps.get(phase, ()))
@@ -184,7 +191,10 @@ def has_command(member: Member, phase: str) -> bool:
 
 
 def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
-    """True if a job has commands of agents and hooks of programs, so that no master has all."""
+    """True if the due hooks include both commands of agents and functions of programs.
+
+    No single master can run all of them then.
+    """
     kinds = {
         has_command(member, job.phase)
         for member in snapshot.members.values()
@@ -194,7 +204,7 @@ def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
 
 
 def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
-    """Return the progress of every due hook that has begun; `now_ms`: the store's clock."""
+    """Return the progress of every due hook that has begun; `now_ms` is on the store's clock."""
     record = snapshot.record
     job = record.job if record is not None else None
     if job is None:

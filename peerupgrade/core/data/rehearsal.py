@@ -1,4 +1,4 @@
-"""Result of a rehearsal: a sample of live records, converted without being written."""
+"""Result of a rehearsal: a sample of live documents, converted without being written."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from msgspec import Struct
 
 FAILURES_MAX = 20  # listed ones; all are counted
-_TRIPS = 2  # a conversion reads and writes each record
+_TRIPS = 2  # a conversion reads and writes each document
 
 
 class Failure(Struct, frozen=True):
-    """A record that could not be converted, or was different after it was converted back."""
+    """A document that a trial could not convert, or that differed after converting it back."""
 
     key: str
     format: str
@@ -20,21 +20,20 @@ class Failure(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Rehearsal:
-    """Result for one collection.
+    """The result of trying a conversion on a sample of one collection, without writing.
 
     Attributes:
-        collection: its name.
-        target: the format to convert to.
-        records: number of records by format, as counted by the store.
-        sampled: records of the sample in other formats.
-        converted: those that could be converted.
-        failed: those that failed in either direction; `failures` lists some.
-        is_reversible: whether every format involved has a downgrade.
-        unkept: fields that are lost when a node with the older format writes the record.
-        bytes_before, bytes_after: total payload of the converted records.
-        codec_s: time spent on converting them, in one direction.
-        store_s: time spent on reading the sample.
-        scanned: records read for the sample.
+        target: The format to convert to.
+        records: The number of documents in each format, as counted by the store.
+        sampled: The number of documents in the sample that had other formats.
+        converted: How many of these could be converted.
+        failed: How many failed in either direction. `failures` lists some of them.
+        is_reversible: Whether every format involved has a downgrade.
+        unkept: The fields that are lost when a node with the older format writes the document.
+        bytes_before, bytes_after: The total payload of the converted documents.
+        codec_s: The time spent on converting them, in one direction.
+        store_s: The time spent on reading the sample.
+        scanned: The number of documents that were read for the sample.
     """
 
     collection: str
@@ -54,7 +53,7 @@ class Rehearsal:
 
     @property
     def to_convert(self) -> int:
-        """Number of records in other formats."""
+        """The number of documents that are not in the target format yet."""
         return sum(self.records.values()) - self.records.get(self.target, 0)
 
     @property
