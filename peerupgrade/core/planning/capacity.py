@@ -17,15 +17,14 @@ from peerupgrade.core.rollout.members import turn_order
 
 
 class PlannedNode(Struct, frozen=True):
-    """One member in the order of a plan.
+    """One member in the plan of an upgrade.
 
     Attributes:
-        member: as the store knows it.
         is_reachable: False if its lease has ended or gossip cannot reach it.
-        is_master: whether it is master now.
-        hands_over: whether it hands mastership over before it is taken down.
-        slot_by: owner of its slot; "": none.
-        serves: whether it is reachable, and operates at the acting version.
+        is_master: Whether it is master now.
+        hands_over: Whether it hands mastership over before it is taken down.
+        slot_by: Who has permission to take it down; "" if nobody has.
+        serves: Whether it is reachable, and operates at the acting version.
     """
 
     member: Member
@@ -37,7 +36,7 @@ class PlannedNode(Struct, frozen=True):
 
 
 class Zone(Struct, frozen=True):
-    """A zone: its members, the serving ones, and the maximum that may be down together."""
+    """The capacity of a zone in a plan: its members, how many serve, and how many may be down."""
 
     name: str
     members: int
@@ -46,22 +45,25 @@ class Zone(Struct, frozen=True):
 
 
 def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]:
-    """Return every member, in the order of the rollout."""
+    """Describe every member for the plan of an upgrade, in the order of the rollout."""
     record, others = snapshot.record, len(snapshot.members) > 1
     master, unreachable = record.master if record is not None else "", set(request.unreachable)
-    found = []
+    nodes = []
     for member in snapshot.members.values():
         away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)
         is_lost = member.id in unreachable or member.has_lease_ended(snapshot.now_ms)
         reachable = away or not is_lost
         serves = record is not None and reachable and not is_unconfirmed(record, member)
         is_master, owner = member.id == master, slot.by if slot else ""
-        found.append(PlannedNode(member, reachable, is_master, is_master and others, owner, serves))
-    return sorted(found, key=lambda node: turn_order(node.member, master, request.strategy))
+        nodes.append(PlannedNode(member, reachable, is_master, is_master and others, owner, serves))
+    return sorted(nodes, key=lambda node: turn_order(node.member, master, request.strategy))
 
 
 def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[list[PlannedNode]]:
-    """Group nodes that may be down together; batches overlap unless one waits for all others."""
+    """Group the nodes of a planned rollout that may be down at the same time.
+
+    Successive batches can overlap, unless a batch waits for all earlier ones.
+    """
     by_name, groups = {node.member.id: node for node in nodes}, list[list[PlannedNode]]()
     for batch in batches:
         if not groups or batch.after is not After.PLACE:
@@ -73,7 +75,10 @@ def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[
 def zone_summaries(
     nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
 ) -> tuple[Zone, ...]:
-    """Return the zones with their capacity; `groups`: see `overlapping`."""
+    """Return the capacity of each zone in a plan.
+
+    Each of the `groups` has the nodes that may be down at the same time.
+    """
     members = Counter(node.member.zone for node in nodes)
     serving, down = Counter(node.member.zone for node in nodes if node.serves), Counter[str]()
     for group in groups:
@@ -87,7 +92,10 @@ def zone_summaries(
 def capacity_warnings(
     nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
 ) -> tuple[str, ...]:
-    """Return a warning if few nodes serve while most are down; `groups`: see `overlapping`."""
+    """Return a warning if a planned rollout would leave too few nodes serving.
+
+    Each of the `groups` has the nodes that may be down at the same time.
+    """
     losses = ([node.member.id for node in group if node.serves][:budget] for group in groups)
     serving, down = sum(node.serves for node in nodes), max(losses, key=len, default=[])
     left = serving - len(down)

@@ -15,9 +15,9 @@ class Deployment(Struct, frozen=True):
     """What would happen to a node with a given version now.
 
     Attributes:
-        newcomer: admission of a new node.
-        member: admission of a member that is upgraded to the version.
-        refusal: the error for a new node; None if it would be admitted.
+        newcomer: The admission of a new node.
+        member: The admission of a member that is upgraded to the version.
+        refusal: The error for a new node; None if it would be admitted.
     """
 
     newcomer: Admission
@@ -31,7 +31,7 @@ class Deployment(Struct, frozen=True):
 
 
 def can_deploy(snapshot: Snapshot, installed: Version, lowest: Version) -> Deployment:
-    """Decide about admission without joining."""
+    """Predict whether a node with these versions would be admitted now, without joining."""
     record = snapshot.record
     if record is not None and not snapshot.verified:
         refusal = unverified_error()

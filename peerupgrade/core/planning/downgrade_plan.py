@@ -16,9 +16,9 @@ class DowngradePlan(Struct, frozen=True):
     """What a downgrade with its rollout would do.
 
     Attributes:
-        obstacles: everything that forbids it.
-        order: members that get the older version, first to last.
-        warnings: missing safeguards.
+        obstacles: Everything that forbids the downgrade.
+        order: The members that get the older version, first to last.
+        warnings: The safeguards that are missing.
     """
 
     obstacles: tuple[Obstacle, ...]
@@ -27,18 +27,19 @@ class DowngradePlan(Struct, frozen=True):
 
 
 def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan:
-    """Plan a downgrade as of the snapshot.
+    """Work out what a downgrade with its rollout would do, without changing anything.
 
     Raises:
-        RefusedError, UnknownMemberError: as for `new_downgrade`.
+        RefusedError: An option would have no effect.
+        UnknownMemberError: A name in `skip` is unknown.
     """
-    found = tuple(rollout_obstacles(snapshot, command))
+    obstacles = tuple(rollout_obstacles(snapshot, command))
     if not is_formed(snapshot):
-        return DowngradePlan(found)
+        return DowngradePlan(obstacles)
     record = snapshot.record
     rollout = new_downgrade(snapshot, record, command)
     lowered = replace(record, acting=min(record.acting, rollout.version))
     batches = forecast_rollout(replace(snapshot, record=lowered), rollout, 0).batches
     order = tuple(name for batch in batches for name in batch.members)
     members = [snapshot.members[name] for name in order]
-    return DowngradePlan(found, order, monitoring_warnings(members, rollout.strategy, None))
+    return DowngradePlan(obstacles, order, monitoring_warnings(members, rollout.strategy, None))

@@ -36,9 +36,9 @@ class IntermediateVersion(Struct, frozen=True):
     """A version that the cluster must act at first, because the planned one supports nothing older.
 
     Attributes:
-        at_least: the lowest version that would do.
-        below: the planned version.
-        must_support: the oldest version in use, which the intermediate one has to support.
+        at_least: The lowest version that would do.
+        below: The planned version.
+        must_support: The oldest version in use, which the intermediate one has to support.
     """
 
     at_least: Version
@@ -47,14 +47,18 @@ class IntermediateVersion(Struct, frozen=True):
 
     @property
     def exists(self) -> bool:
-        """False if no version can meet both conditions."""
+        """True if a version can lie between the required minimum and the planned version."""
         return self.at_least < self.below
 
 
 def intermediate_version(
     record: ClusterRecord | None, version: Version, lowest: Version
 ) -> IntermediateVersion | None:
-    """Return the version required first; None while only the data version is still too low."""
+    """Return the version that the cluster must reach before the planned one; or None.
+
+    It is None if the planned release supports the acting version, even if the data version is still
+    too low.
+    """
     if not has_formed(record) or lowest <= record.acting:
         return None
     return IntermediateVersion(lowest, version, min(record.acting, record.data))
@@ -68,7 +72,10 @@ def refusal_blockers(
     *,
     waits: bool,
 ) -> list[Blocker]:
-    """Return the refusal that upgraded members would get; `waits`: there are members to upgrade."""
+    """Return a blocker if the cluster would refuse members with the planned version.
+
+    `waits` says whether there are any members to upgrade.
+    """
     rule = decide_admission(record, version, lowest, is_member=True).rule
     too_old = rule in (Rule.INSTALLED_BELOW_ACTING, Rule.INSTALLED_BELOW_FLOOR)
     if rule in ("", *WAITING_RULES) or not (too_old or waits):
@@ -87,11 +94,14 @@ def refusal_blockers(
 
 
 def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iterator[Blocker]:
-    """Yield what the node that plans sees itself: commands, gossip and rehearsals that fail."""
+    """Yield the problems that the planning node sees itself, and the store does not.
+
+    These are commands that cannot run, unreachable members, and failed trial conversions.
+    """
     yield from request.failing
     yield from (unreachable(node.member.id, 0) for node in nodes if not node.is_reachable)
-    for rehearsal in (one for one in request.rehearsals if one.failed):
-        first = "".join(f": {one.key}: {one.error}" for one in rehearsal.failures[:1])
+    for rehearsal in (item for item in request.rehearsals if item.failed):
+        first = "".join(f": {item.key}: {item.error}" for item in rehearsal.failures[:1])
         yield Blocker(
             data_reasons.parked.code,
             rehearsal.collection,
@@ -111,8 +121,11 @@ def command_fails(node: str, problem: str, remedy: str) -> Blocker:
 def plan_blockers(
     snapshot: Snapshot, request: PlanRequest, own: Iterable[Blocker], rollout: Rollout | None
 ) -> tuple[Blocker, ...]:
-    """Return each blocker once, with the first evidence for it."""
-    found: dict[tuple[Code, str], Blocker] = {}
+    """Combine everything that would block a planned upgrade, without duplicates.
+
+    `own` has the blockers that the plan itself has found.
+    """
+    unique: dict[tuple[Code, str], Blocker] = {}
     today = [
         blocker
         for blocker in request.current_blockers
@@ -123,12 +136,12 @@ def plan_blockers(
         today = [blocker for blocker in today if blocker.code is not rollout_reasons.drained.code]
     raising = raise_blockers(snapshot, snapshot.now_ms)
     for blocker in (*own, *today, *raising):
-        found.setdefault((blocker.code, blocker.subject), blocker)
+        unique.setdefault((blocker.code, blocker.subject), blocker)
     if rollout is None or not is_formed(snapshot):
-        return tuple(found.values())
+        return tuple(unique.values())
     begun = with_rollout(snapshot, rollout)
     rollout_blockers = find_blockers(begun, snapshot.now_ms, set(request.unreachable))
-    named = {blocker.subject for blocker in found.values()}
+    named = {blocker.subject for blocker in unique.values()}
     more = [
         blocker
         for blocker in rollout_blockers
@@ -138,9 +151,9 @@ def plan_blockers(
     spent = [
         blocker
         for blocker in rollout_blockers
-        if blocker.code is rollout_reasons.budget_spent.code and not (found or more)
+        if blocker.code is rollout_reasons.budget_spent.code and not (unique or more)
     ]
-    return (*found.values(), *more, *spent)
+    return (*unique.values(), *more, *spent)
 
 
 def _is_resolved_by_plan(snapshot: Snapshot, version: Version, blocker: Blocker) -> bool:

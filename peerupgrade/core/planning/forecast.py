@@ -32,7 +32,7 @@ from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
 class After(StrEnum):
-    """What a batch waits for, besides soak times and windows."""
+    """What a batch of a rollout waits for before it begins, besides soak times and windows."""
 
     PLACE = "place"  # until one member of the previous batch is back
     ALL = "all"  # until all previous members are back
@@ -40,13 +40,13 @@ class After(StrEnum):
 
 
 class Batch(Struct, frozen=True):
-    """Members that are down together.
+    """The members that a forecast rollout takes down together.
 
     Attributes:
-        members: their ids, in the order in which they are taken down.
-        after: what the batch waits for.
-        begins_at_ms: by the store's clock, provided that node upgrades take as long as assumed and
-            operators resume the rollout immediately.
+        members: Their ids, in the order in which they are taken down.
+        after: What the batch waits for.
+        begins_at_ms: When it begins by the store's clock, provided that node upgrades take as long
+            as assumed and operators resume the rollout immediately.
     """
 
     members: tuple[str, ...]
@@ -55,19 +55,16 @@ class Batch(Struct, frozen=True):
 
 
 class Forecast(Struct, frozen=True):
-    """The batches of a rollout; `ends_at_ms`: its end with the bake time and the probation."""
+    """The predicted batches of a rollout, and its end including bake time and probation."""
 
     batches: tuple[Batch, ...]
     ends_at_ms: int
 
 
 def forecast_rollout(snapshot: FormedSnapshot, rollout: Rollout, turn_ms: int) -> Forecast:
-    """Forecast a rollout.
+    """Predict the batches of a rollout that has not begun, and when each begins.
 
-    Args:
-        snapshot: of the store; its cluster has formed.
-        rollout: in its initial state.
-        turn_ms: assumed duration of a node upgrade.
+    Every node upgrade is assumed to succeed, and to take `turn_ms`.
     """
     view = with_rollout(_all_up(snapshot), rollout)
     record = view.record
@@ -102,7 +99,7 @@ def forecast_rollout(snapshot: FormedSnapshot, rollout: Rollout, turn_ms: int) -
 
 
 def _all_up(snapshot: FormedSnapshot) -> FormedSnapshot:
-    """Return a copy in which every member serves, and its last upgrade has ended."""
+    """Return a copy of the snapshot in which every member serves and is not being upgraded."""
     members = {
         name: replace(
             member,
@@ -116,7 +113,7 @@ def _all_up(snapshot: FormedSnapshot) -> FormedSnapshot:
 
 
 def _upgraded(snapshot: RolloutSnapshot, rollout: Rollout, names: Sequence[str]) -> RolloutSnapshot:
-    """Return a copy in which the rollout has upgraded these members."""
+    """Return a copy of the snapshot in which the rollout has upgraded these members."""
     members, turn, version = dict(snapshot.members), f"{rollout.id}.1", rollout.version
     for name in names:
         progress = TurnProgress(turn, version, members[name].installed, state=TurnState.ENDED)
@@ -138,7 +135,7 @@ class _Queue:
         return bool(self._all)
 
     def take(self, count: int) -> tuple[tuple[str, ...], After]:
-        """Remove the next batch; return it, and what the one after it waits for."""
+        """Remove the next batch of members; return their names, and what the next waits for."""
         waiting = self._zones[batch_zone(self._rollout, next(iter(self._all.values())))]
         first = waiting.popleft()
         others = len([*islice(companions(self._record, first, waiting), count)])

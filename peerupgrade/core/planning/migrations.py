@@ -19,11 +19,11 @@ from peerupgrade.core.model.snapshot import Snapshot, is_formed, members_by_name
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.request import PlanRequest
 
-_LAG_MS = 1000  # by which the master's estimate of the store's clock may be behind
+_LAG_MS = 1000  # how far the master's estimate of the store's clock may be behind
 
 
 class PlannedHooks(Struct, frozen=True):
-    """Hooks that would run, and the members that have them."""
+    """The hooks of one phase and version that an upgrade would run, and who has them."""
 
     phase: HookPhase
     version: Version
@@ -31,13 +31,13 @@ class PlannedHooks(Struct, frozen=True):
 
 
 class PlannedConversion(Struct, frozen=True):
-    """Conversion of one collection.
+    """The conversion of one collection that a planned upgrade would cause.
 
     Attributes:
-        progress: towards the formats of the planned version; its target is "" if no member knows
-            them.
-        estimated_s: estimated duration; None: unknown.
-        rehearsal: of a sample; None: there was none.
+        progress: The progress towards the formats of the planned version. Its target is "" if no
+            member knows them.
+        estimated_s: The estimated duration; None if it is unknown.
+        rehearsal: The result of a trial conversion of a sample; None if there was none.
     """
 
     progress: CollectionProgress
@@ -46,7 +46,7 @@ class PlannedConversion(Struct, frozen=True):
 
 
 def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
-    """Return the announced hooks that would run."""
+    """Return the hooks that an upgrade to `version` would run, as far as members have them."""
     if not is_formed(snapshot):
         return ()
     record = snapshot.record
@@ -54,7 +54,7 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
         Job(HookPhase.BEFORE, max(record.acting, record.prepared), version),
         Job(HookPhase.MIGRATION, record.data, version),
     )
-    found = []
+    planned = []
     for job in jobs:
         names = defaultdict[Version, list[str]](list)
         for member in members_by_name(snapshot):
@@ -62,27 +62,27 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
             for of in (version,) if runs_command else hook_versions(member, job.phase):
                 names[of].append(member.id)
         due = sorted(of for of in names if job.covers(job.phase, of))
-        found += [PlannedHooks(job.phase, of, tuple(names[of])) for of in due]
-    return tuple(found)
+        planned += [PlannedHooks(job.phase, of, tuple(names[of])) for of in due]
+    return tuple(planned)
 
 
 def planned_conversions(snapshot: Snapshot, request: PlanRequest) -> tuple[PlannedConversion, ...]:
-    """Return the conversions of all collections with records."""
+    """Return the conversion that a planned upgrade causes in each non-empty collection."""
     rehearsed = {rehearsal.collection: rehearsal for rehearsal in request.rehearsals}
-    found = []
+    conversions = []
     for collection in conversion_progress_to(snapshot, request.version, snapshot.now_ms):
         rehearsal = rehearsed.get(collection.collection)
         estimated_s = rehearsal.estimated_s if rehearsal is not None else None
         if estimated_s is None and snapshot.record is not None and collection.target:
             estimated_s = _estimate_by_last_conversion(collection, snapshot.record)
-        found.append(PlannedConversion(collection, estimated_s, rehearsal))
-    return tuple(found)
+        conversions.append(PlannedConversion(collection, estimated_s, rehearsal))
+    return tuple(conversions)
 
 
 def _estimate_by_last_conversion(
     collection: CollectionProgress, record: ClusterRecord
 ) -> float | None:
-    """Estimate the duration from the conversion in progress, or else from the last one."""
+    """Estimate how long a collection takes to convert, from the current or last conversion."""
     if not collection.left:
         return 0.0
     if record.data != record.acting:

@@ -34,30 +34,29 @@ ANY_VERSION = Version("0", "0")  # for an unknown lowest supported version
 
 
 class Plan(Struct, frozen=True):
-    """Plan of an upgrade.
+    """The plan of an upgrade: what it would do, and what would block it.
 
     Attributes:
-        version: the planned version.
-        lowest: the lowest version that it supports; None: unknown.
-        acting, data: of the cluster; None before it has formed.
-        intermediate: a version that is required first; None: none is.
-        strategy: of the rollout.
-        order: members to upgrade, first to last.
-        batches: the same members in batches; empty without a cluster or without members to upgrade.
-        opens_at_ms: when the first batch may begin; None if there is none.
-        turn_s: average duration of a node upgrade in the last rollout; None: there was none.
-        lasts_s: estimated duration including the bake time, without pauses for operators. If
+        version: The planned version.
+        lowest: The lowest version that it supports; None if that is unknown.
+        acting, data: The cluster's acting and data version; None before it has formed.
+        intermediate: A version that the cluster must reach first, if there is one.
+        order: The members to upgrade, first to last.
+        batches: The same members in batches; empty without a cluster or without members to upgrade.
+        opens_at_ms: When the first batch may begin; None if there is none.
+        turn_s: The average duration of a node upgrade in the last rollout; None if there was none.
+        lasts_s: The estimated duration including the bake time, without pauses for operators. If
             `turn_s` is None, it does not include the node upgrades themselves. None if there is no
             batch.
-        done: members that have the version or a newer one.
-        skipped: members that would be left out.
-        zones: by name.
-        hold: the current hold.
-        steps: hooks that would run, as far as members have announced them.
-        conversions: collections that have records.
-        current_blockers: what blocks the upgrade in progress.
-        blockers: what would block the planned one.
-        warnings: missing safeguards.
+        done: The members that have the version or a newer one.
+        skipped: The members that would be left out.
+        zones: The capacity of each zone, sorted by name.
+        hold: The current hold of the acting version.
+        steps: The hooks that would run, as far as members have announced them.
+        conversions: The conversion of each collection that has documents.
+        current_blockers: What blocks the upgrade in progress.
+        blockers: What would block the planned upgrade.
+        warnings: The safeguards that are missing.
     """
 
     version: Version
@@ -88,13 +87,15 @@ class Plan(Struct, frozen=True):
 
 
 def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
-    """Plan an upgrade as of the snapshot.
+    """Work out what an upgrade would do and what would block it, without changing anything.
 
     Raises:
-        UnknownMemberError: a name in `skip` is unknown.
+        UnknownMemberError: A name in `skip` is unknown.
     """
     record, version, strategy = snapshot.record, request.version, request.strategy
-    announced = (one.lowest for one in snapshot.members.values() if one.installed == version)
+    announced = (
+        member.lowest for member in snapshot.members.values() if member.installed == version
+    )
     lowest = request.lowest or max(announced, default=None)
     rollout = None
     if is_formed(snapshot):

@@ -13,17 +13,16 @@ from peerupgrade.core.reasons.codes import Blocker
 
 
 class PlanRequest(Struct, frozen=True):
-    """What to plan, and what is known beyond the store.
+    """The upgrade to plan, and what the planning node knows beyond the store.
 
     Attributes:
-        version: to plan.
-        lowest: the lowest version that it supports; None: as reported by members that have it.
-        strategy: of the rollout.
-        skip: members to leave out.
-        current_blockers: what blocks the upgrade in progress.
-        unreachable: members that gossip cannot reach.
-        rehearsals: of conversions.
-        failing: commands of the node that plans.
+        lowest: The lowest version that the planned release supports. With None, it is taken from
+            the members that have the release.
+        skip: The members to leave out.
+        current_blockers: What blocks the upgrade in progress.
+        unreachable: The members that gossip cannot reach.
+        rehearsals: The results of trial conversions of shared data.
+        failing: The blockers for commands that the planning node could not run.
     """
 
     version: Version

@@ -13,27 +13,25 @@ from peerupgrade.core.model.versions import Version
 def monitoring_warnings(
     members: Iterable[Member], strategy: Strategy, version: Version | None
 ) -> tuple[str, ...]:
-    """Return a warning for each missing safeguard.
+    """Warn about safeguards that a rollout lacks: health checks, soak time and bake time.
 
-    Args:
-        members: those to be upgraded.
-        strategy: how.
-        version: what is installed; None for a task, after which the acting version does not rise.
+    `members` are those to upgrade. `version` is None if the acting version will not rise
+    afterwards, as with a task.
     """
-    upgraded, found = list(members), []
+    upgraded, warnings = list(members), []
     if blind := [member.id for member in upgraded if member.health is None]:
-        found.append(
+        warnings.append(
             f"no health checks on {join_names(blind)}: a {version or 'program'} that crashes there"
             " goes unnoticed; set health_url, health_command or run on the node"
         )
     if len(upgraded) > 1 and not strategy.soak_ms:
-        found.append(
+        warnings.append(
             "no soak time: the next node is drained as soon as the last one is back; --soak 10s"
             " leaves time to notice a crash"
         )
     if upgraded and version is not None and not strategy.delays_raise:
-        found.append(
+        warnings.append(
             f"no bake time: the acting version rises as soon as the last node has {version}, and"
             " what is written after that can make a rollback impossible; --bake 10m delays it"
         )
-    return tuple(found)
+    return tuple(warnings)
