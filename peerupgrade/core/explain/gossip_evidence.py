@@ -20,10 +20,11 @@ _REBOOT_MS = 300_000  # a machine that is started again in its upgrade is back w
 def with_unreachable_members(
     blockers: Iterable[Blocker], snapshot: Snapshot, gossip: GossipView, now_ms: int
 ) -> list[Blocker]:
-    """Add members that have failed by gossip, even if no upgrade is in progress.
+    """Return the blockers, with one added for each member that gossip counts as failed.
 
-    A machine may be started again in its upgrade, so that member is added only after a while.
-    A reason caused by an unreachable member begins when the member was last heard.
+    That is done even if no upgrade is in progress. A machine may reboot during its upgrade, so such
+    a member is added only after a while. A blocker that an unreachable member causes is dated to
+    when the member was last heard.
     """
     shown, named = [], set[str]()
     for blocker in blockers:
@@ -50,9 +51,9 @@ def with_unreachable_members(
 
 
 def _gone_since_ms(member: Member, gossip: GossipView, now_ms: int) -> int:
-    """Return since when gossip misses a member; 0: it does not.
+    """Return since when gossip has missed a member; 0 if it has not.
 
-    It soon forgets nodes that were stopped in order. For these, their last report counts.
+    Gossip soon forgets nodes that were stopped cleanly. For these, their last report counts.
     """
     known = gossip.sightings.get(member.id)
     if known is not None and known.heartbeat.condition is not Condition.LEFT:
@@ -63,7 +64,7 @@ def _gone_since_ms(member: Member, gossip: GossipView, now_ms: int) -> int:
 
 
 def with_gossip_evidence(blockers: Iterable[Blocker], gossip: GossipView) -> list[Blocker]:
-    """Add gossip's evidence to reasons about members."""
+    """Extend each blocker about a member with what gossip knows about its reachability."""
     shown = []
     for blocker in blockers:
         seen = gossip.evidence(blocker.subject) if blocker.code.has(Trait.MEMBER) else ""

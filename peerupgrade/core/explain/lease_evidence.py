@@ -16,7 +16,7 @@ _ABOUT_MEMBER = Trait.MEMBER | Trait.STOPPED_STEP
 def with_lease_evidence(
     blockers: Iterable[Blocker], snapshot: Snapshot, now_ms: int
 ) -> list[Blocker]:
-    """Add the state of the lease to reasons about members that do not renew it."""
+    """Extend each blocker about a member with the state of its lease, if that is running out."""
     shown = []
     for blocker in blockers:
         member = snapshot.members.get(blocker.subject)
@@ -32,7 +32,10 @@ def with_lease_evidence(
 
 
 def _with_ended_lease(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
-    """Add that the lease ended while the member was away. Any other remedy requires a start."""
+    """Extend a blocker with the fact that the member's lease ended while it was away.
+
+    Its remedy is replaced, because every other remedy needs the node to be started first.
+    """
     ended_s = (now_ms - member.lease_until_ms) / 1000
     evidence = f"its lease ended {ended_s:.0f} s ago, and it is not excluded while it is away"
     name = member.id
@@ -56,6 +59,6 @@ def _with_late_renewal(blocker: Blocker, member: Member, now_ms: int) -> Blocker
 
 
 def _is_late(member: Member, now_ms: int) -> bool:
-    """True if the lease was not renewed in time, which is when a third of it has passed."""
+    """True if less than half of a member's lease is left, although it renews after a third."""
     left_ms = member.lease_until_ms - now_ms
     return member.membership is not MembershipState.AWAY and left_ms < member.lease_ms / 2

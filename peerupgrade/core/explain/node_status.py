@@ -84,12 +84,12 @@ class NodeStatus(OldNodeStatus, frozen=True):
 
     @property
     def ready(self) -> bool:
-        """True while the node operates, or should get requests nevertheless."""
+        """True while the node should get requests: it operates, or is ephemeral and serves."""
         return self.operating is not None or self.stays_available
 
 
 def node_status(node: NodeCore, now: float) -> NodeStatus:
-    """Return the state of a node; `now`: its own clock."""
+    """Return the status of a node; `now` is the time on its own clock."""
     membership, mastership = node.membership, node.mastership
     record, seen_s = membership.newest_record, mastership.master_seen_s
     seen = membership.view.record if membership.view is not None else None
@@ -145,44 +145,44 @@ def local_blockers(
     refusal: Failed | None = None,
     locks: Sequence[Failed] = (),
 ) -> list[Blocker]:
-    """Return the reasons that only this node knows: failed connections, and why it is suspended.
+    """Return the blockers that only this node knows: lost connections, or its suspension.
 
     Args:
-        status: of this node.
-        now_ms: the store's clock, or this machine's.
-        store_answers: whether the store answers this node.
-        refusal: the error of a store that answers but refuses to work.
-        locks: errors of the lock servers that did not vote last time.
+        status: The status of this node.
+        now_ms: The time on the store's clock, or else on this machine's.
+        store_answers: Whether the store answers this node.
+        refusal: The error of a store that answers but refuses to work.
+        locks: The errors of the lock servers that did not vote last time.
     """
-    found = []
+    blockers = []
     if refusal is not None:
         since_ms = _ago(now_ms, status.store_unreachable_s)
-        found.append(reasons.store_refuses(status.name, refusal, since_ms))
+        blockers.append(reasons.store_refuses(status.name, refusal, since_ms))
     elif not store_answers:
         since_ms = _ago(now_ms, status.store_unreachable_s)
-        found.append(reasons.store_unreachable(status.name, status.store_failure, since_ms))
+        blockers.append(reasons.store_unreachable(status.name, status.store_failure, since_ms))
     heartbeat_age_s = status.since_heartbeat_s
     if refusal is None and status.quorum_lost and not status.epoch:  # a master asks again in time
-        found.append(reasons.no_quorum(status.name, locks, _ago(now_ms, status.quorum_lost_s)))
+        blockers.append(reasons.no_quorum(status.name, locks, _ago(now_ms, status.quorum_lost_s)))
     elif (
         refusal is None
         and store_answers
         and (heartbeat_age_s is None or heartbeat_age_s > _HEARTBEAT_MISSING_S)
     ):
         since_ms = _ago(now_ms, heartbeat_age_s) if heartbeat_age_s is not None else 0
-        found.append(reasons.no_master(status.name, heartbeat_age_s, since_ms))
+        blockers.append(reasons.no_master(status.name, heartbeat_age_s, since_ms))
     waits = status.state in (NodeState.STARTING, NodeState.STOPPED) and not status.unconfirmed
     if not status.ready and not waits:
         since_ms = _ago(now_ms, status.suspended_s)
         if status.failure:
-            found.append(callback_failed(status.name, status.acting, status.failure, since_ms))
+            blockers.append(callback_failed(status.name, status.acting, status.failure, since_ms))
         else:
             evidence, remedy = _suspended_text(status, store_answers)
             remedy = (
                 remedy if refusal is None else "fix the store; the node then continues by itself"
             )
-            found.append(suspended(status.name, evidence, remedy, since_ms))
-    return found
+            blockers.append(suspended(status.name, evidence, remedy, since_ms))
+    return blockers
 
 
 def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, str]:

@@ -1,7 +1,7 @@
 """What operators are told without asking: changes of the cluster, and an upgrade that waits.
 
-Theory of operation: the master tells, from the history and from its blockers. It notes in the store
-what it has told, so the next master neither repeats nor forgets anything.
+Theory of operation: the master sends the notifications, based on the history and on its blockers.
+It notes in the store what it has sent, so the next master neither repeats nor forgets anything.
 """
 
 from __future__ import annotations
@@ -45,14 +45,15 @@ USUAL_EVENTS = (
     ),
 )
 
-BOOKS = ("told", "told-url")  # where masters note what each receiver was told
-POSITION = "history"  # key of the newest entry that was told, or has failed
-_FAILED = "failed:"  # begins the keys of notifications that are repeated
-_RECENT_MS = 60_000  # the first master tells nothing older
-_ELECTED_AGAIN_MS = 300_000  # after the last election of the same master
-VARIANTS_MAX = 5  # of one kind of blocker; more are combined although their texts differ
+BOOKS = ("told", "told-url")  # the names under which masters note what each receiver was sent
+POSITION = "history"  # the key of the newest history entry that was sent, or has failed
+_FAILED = "failed:"  # the prefix of the keys of notifications that must be repeated
+_RECENT_MS = 60_000  # the first master sends nothing older
+_ELECTED_AGAIN_MS = 300_000  # a master that is elected again within this time is no news
+VARIANTS_MAX = 5  # with more different texts, all blockers of one kind are combined anyway
 
-# What the store keeps: an id by `POSITION`, a time by code and subject, and failed notifications.
+# The notes in the store: a history id under `POSITION`, a time for the code and subject of each
+# blocker that was sent, and the notifications that have failed.
 Notified = dict[str, str]
 
 
@@ -60,11 +61,11 @@ class Notification(Struct, frozen=True, kw_only=True):
     """Something that has happened in the cluster.
 
     Attributes:
-        id: the same if a notification is repeated.
+        id: An identifier that stays the same if the notification is repeated.
         event: `blocked`, or the kind of the change with hyphens, such as `rollout-paused`.
-        text: what has happened, in words.
-        by: node or operator that caused it.
-        at_ms: when, by the store's clock.
+        text: What has happened, in words.
+        by: The node or operator that caused it.
+        at_ms: When it happened, by the store's clock.
     """
 
     id: str
@@ -77,8 +78,11 @@ class Notification(Struct, frozen=True, kw_only=True):
 def new_changes(
     history: Sequence[Mapping[str, str]], notified: Notified, events: Collection[str], now_ms: int
 ) -> list[Notification]:
-    """Return what was not told yet, oldest first; `history`: newest first."""
-    position, found = notified.get(POSITION), []
+    """Return notifications for the history entries that were not sent yet, oldest first.
+
+    `history` has the newest entry first, and only the kinds in `events` are included.
+    """
+    position, unsent = notified.get(POSITION), []
     for entry, earlier in zip_longest(history, history[1:]):
         at_ms = int(entry["at_ms"])
         if entry["id"] == position or (position is None and at_ms < now_ms - _RECENT_MS):
@@ -86,10 +90,10 @@ def new_changes(
         event = _event_of(entry["kind"])
         if event in events and not (earlier and _is_same_master(entry, earlier)):
             text = change_text(entry["kind"], entry["before"], entry["after"], entry["inputs"])
-            found.append(
+            unsent.append(
                 Notification(id=entry["id"], event=event, text=text, by=entry["by"], at_ms=at_ms)
             )
-    return found[::-1]
+    return unsent[::-1]
 
 
 def _is_same_master(entry: Mapping[str, str], earlier: Mapping[str, str]) -> bool:
@@ -102,38 +106,48 @@ def _is_same_master(entry: Mapping[str, str], earlier: Mapping[str, str]) -> boo
 
 
 def _event_of(kind: str) -> str:
-    """Return the name of a kind, which a version or a node may follow."""
-    known = [one for one in _NAMES if f"{kind} ".startswith(f"{one} ")]
+    """Return the name of the notification for a history entry such as "rollout to 2.0"."""
+    known = [name for name in _NAMES if f"{kind} ".startswith(f"{name} ")]
     return _NAMES[max(known, key=len)] if known else kind
 
 
 def new_blockers(
     blockers: Iterable[Blocker], notified: Notified, blocked_s: float, now_ms: int
 ) -> Iterator[tuple[Notification, Notified]]:
-    """Yield what has held the upgrade for `blocked_s` and is not in `notified`, with its notes.
+    """Yield a notification for each new blocker that has lasted for `blocked_s`.
 
-    Blockers that differ only in their node are sent as one, and so are all of a kind that has many
-    variants. What the cluster works on is left out, unless it is overdue.
+    Each comes with the notes to add to `notified` once it is sent. Blockers that differ only in
+    their node are combined, and so are all of a kind that has many variants. Blockers that the
+    cluster is working on are left out, unless they are overdue.
     """
     waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
-    new = {key: one for key, one in waiting if key not in notified}
-    texts = {key: without_name(one.subject, one.evidence, one.remedy) for key, one in new.items()}
-    variants = Counter(code for code, _ in {(one.code, texts[key]) for key, one in new.items()})
+    new = {key: blocker for key, blocker in waiting if key not in notified}
+    texts = {
+        key: without_name(blocker.subject, blocker.evidence, blocker.remedy)
+        for key, blocker in new.items()
+    }
+    variants = Counter(
+        code for code, _ in {(blocker.code, texts[key]) for key, blocker in new.items()}
+    )
     groups: dict[tuple[str, str], dict[str, Blocker]] = {}
-    for key, one in new.items():
-        text = texts[key] if variants[one.code] <= VARIANTS_MAX else ""
-        groups.setdefault((one.code, text), {})[key] = one
+    for key, blocker in new.items():
+        text = texts[key] if variants[blocker.code] <= VARIANTS_MAX else ""
+        groups.setdefault((blocker.code, text), {})[key] = blocker
     for (_, same_text), equal in groups.items():
         (key, first), *others = equal.items()
         if now_ms - first.since_ms >= blocked_s * 1000:
-            also = others_text([one.subject for _, one in others], are_equal=bool(same_text))
+            also = others_text(
+                [blocker.subject for _, blocker in others], are_equal=bool(same_text)
+            )
             text, at_ms = f"{first.evidence}{also}; to do: {first.remedy}", first.since_ms
-            found = Notification(id=f"{key} {at_ms}", event=BLOCKED, text=text, by="", at_ms=at_ms)
-            yield found, dict.fromkeys(equal, str(at_ms))
+            notification = Notification(
+                id=f"{key} {at_ms}", event=BLOCKED, text=text, by="", at_ms=at_ms
+            )
+            yield notification, dict.fromkeys(equal, str(at_ms))
 
 
 def others_text(names: Collection[str], *, are_equal: bool) -> str:
-    """Return the clause that names the other subjects of a combined blocker; "" if it has none."""
+    """Return the clause that names other nodes with the same blocker; "" if there are none."""
     if not names:
         return ""
     if are_equal:
@@ -142,28 +156,31 @@ def others_text(names: Collection[str], *, are_equal: bool) -> str:
 
 
 def without_name(name: str, *texts: str) -> str:
-    """Join texts and mask a node's name, as a whole word, to compare them across nodes."""
+    """Join texts with a node's name masked, so that those of different nodes can be compared."""
     text = "\n".join(texts)
     return re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", "\0", text) if name else text
 
 
 def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:
-    """Return the keys in `notified` of those that are gone, and are told again if they return."""
+    """Return the keys in `notified` of blockers that have ended.
+
+    Removing these keys lets operators be notified again if the blockers return.
+    """
     gone = notified.keys() - _waiting(blockers).keys() - {POSITION}
     return {key for key in gone if not key.startswith(_FAILED)}
 
 
 def failure_note(notification: Notification, why: str = "") -> Notified:
-    """Return what to add to `Notified` for a notification that has failed."""
+    """Return the note for the store that a notification has failed and must be repeated."""
     failed = {**msgspec.structs.asdict(notification), "why": why}
     return {f"{_FAILED}{notification.id}": msgspec.json.encode(failed).decode()}
 
 
 def failed_notifications(notified: Notified) -> list[Notification]:
-    """Return those to repeat, oldest first."""
+    """Return the notifications that could not be delivered and must be repeated, oldest first."""
     failed = (text for key, text in notified.items() if key.startswith(_FAILED))
-    found = [msgspec.json.decode(text, type=Notification) for text in failed]
-    return sorted(found, key=lambda one: one.at_ms)
+    notifications = [msgspec.json.decode(text, type=Notification) for text in failed]
+    return sorted(notifications, key=lambda notification: notification.at_ms)
 
 
 def refusals(notified: Notified) -> list[str]:
@@ -174,7 +191,7 @@ def refusals(notified: Notified) -> list[str]:
 
 def _waiting(blockers: Iterable[Blocker]) -> dict[str, Blocker]:
     return {
-        f"{one.code} {one.subject}": one
-        for one in blockers
-        if one.is_overdue or not one.code.has(Trait.IN_PROGRESS)
+        f"{blocker.code} {blocker.subject}": blocker
+        for blocker in blockers
+        if blocker.is_overdue or not blocker.code.has(Trait.IN_PROGRESS)
     }

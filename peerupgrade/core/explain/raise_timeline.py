@@ -10,26 +10,29 @@ from msgspec import Struct
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 
-_POINTS_MAX = 200  # of a curve; more cannot be seen
+_POINTS_MAX = 200  # points of one curve; more could not be seen
 _SLOWEST = 10
 
 
 class RaiseTimeline(Struct, frozen=True, kw_only=True):
-    """One raise. All times are milliseconds since the master has learned of the floor.
+    """How long each phase of one raise of the acting version took.
+
+    Times are in milliseconds since the master learned that the raise had begun with a higher
+    admission floor.
 
     Attributes:
-        version, before: acting version after and before it.
-        master: node that led it.
-        at_ms: the store's clock at the floor.
-        nodes: number of members that have confirmed it.
-        acknowledged_ms: when members acknowledged the floor, in ascending order; in a large cluster
-            only some of them, evenly spaced.
-        raised_ms: when the acting version rose.
-        persisted_ms: when members had that on disk, like `acknowledged_ms`.
-        switched_ms: when their programs had switched, so that they operated at it.
-        confirmed_ms: when they had confirmed that to the store.
-        settled_ms: when the last one had confirmed.
-        slowest: the last members to confirm, with their times, the last one first.
+        version, before: The acting version after and before the raise.
+        master: The node that led the raise.
+        at_ms: The time on the store's clock when the floor rose.
+        nodes: The number of members that have confirmed the raise.
+        acknowledged_ms: When members acknowledged the floor, in ascending order. In a large
+            cluster, it has only some of the times, evenly spaced.
+        raised_ms: When the acting version rose.
+        persisted_ms: When members had that on disk, like `acknowledged_ms`.
+        switched_ms: When their programs had switched, so that they operated at it.
+        confirmed_ms: When they had confirmed that to the store.
+        settled_ms: When the last one had confirmed.
+        slowest: The last members to confirm, with their times, the last one first.
     """
 
     version: str
@@ -48,7 +51,10 @@ class RaiseTimeline(Struct, frozen=True, kw_only=True):
 
 @dataclass(slots=True)
 class RaiseWatch:
-    """Collects the times of one raise after the other; only a master learns of the members."""
+    """Measures the phases of each raise of the acting version.
+
+    This works only on the master, because other nodes do not hear of the members' changes.
+    """
 
     _floor: ClusterRecord | None = None  # the record that began the raise
     _began_s: float = 0.0
@@ -59,7 +65,7 @@ class RaiseWatch:
     _confirmed_s: dict[str, float] = field(default_factory=dict)
 
     def record_changed(self, now_s: float, record: ClusterRecord) -> RaiseTimeline | None:
-        """Handle a new cluster record; return the raise that it has completed."""
+        """Handle a new cluster record; return the timeline of a raise if this completes one."""
         floor = self._floor
         if record.is_raising:
             if floor is None or record.floor_revision != floor.floor_revision:
@@ -77,12 +83,12 @@ class RaiseWatch:
         return self._timeline(now_s, floor) if self._confirmed_s else None
 
     def floor_acknowledged(self, now_s: float, name: str, revision: int) -> None:
-        """Note that a member has acknowledged a revision."""
+        """Note when a member has acknowledged the start of the current raise."""
         if self._floor is not None and revision >= self._floor.floor_revision:
             self._acknowledged_s.setdefault(name, now_s)
 
     def member_changed(self, now_s: float, member: Member) -> None:
-        """Note what a member has acknowledged or confirmed."""
+        """Note when a member has acknowledged the current raise, or confirmed its version."""
         if self._floor is None:
             return
         self.floor_acknowledged(now_s, member.id, member.acknowledged_revision)
@@ -94,7 +100,7 @@ class RaiseWatch:
 
     def _timeline(self, now_s: float, floor: ClusterRecord) -> RaiseTimeline:
         confirmed = self._since_floor(self._confirmed_s)
-        last_first = sorted(confirmed.items(), key=lambda one: -one[1])
+        last_first = sorted(confirmed.items(), key=lambda entry: -entry[1])
         return RaiseTimeline(
             version=str(floor.floor),
             before=str(floor.acting),
@@ -118,7 +124,7 @@ class RaiseWatch:
 
 
 def _curve(times_ms: Mapping[str, float]) -> tuple[float, ...]:
-    """Return the times in order, or evenly spaced ones with the first and the last."""
+    """Return the times in ascending order, thinned evenly if there are too many to draw."""
     ordered = sorted(times_ms.values())
     count, last = min(len(ordered), _POINTS_MAX), len(ordered) - 1
     return tuple(ordered[round(at * last / max(1, count - 1))] for at in range(count))

@@ -9,7 +9,7 @@ from peerupgrade.core.model.names import join_names, sort_naturally
 
 
 def releases_text(members: Iterable[Member]) -> tuple[str, bool]:
-    """Say which members run which release, and whether these differ."""
+    """Say which members run which release of peerupgrade, and whether the releases differ."""
     releases: dict[str, list[str]] = {}
     by_name = {member.id: member for member in members}
     for member in map(by_name.__getitem__, sort_naturally(by_name)):

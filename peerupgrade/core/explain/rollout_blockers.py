@@ -105,27 +105,31 @@ def rollout_blockers(
 
 
 def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) -> Blocker:
-    """Return the reason about a master that is next.
+    """Return the blocker for a master that must hand over its role before it is upgraded.
 
-    The store does not know when a pause, stage or closed window ended, so these count, too.
+    The store does not know when a pause, a stage or a closed window ended, so their time counts
+    towards the age of this blocker, too.
     """
     since_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, soaks_until_ms(snapshot))
     return reasons.handover(master, since_ms, is_overdue=now_ms >= since_ms + _HANDOVER_MS)
 
 
 def _responds(member: Member, unreachable: Collection[str]) -> bool:
-    """True if gossip reaches the member; without gossip, nobody knows."""
+    """True if gossip reaches the member; False if it does not gossip at all."""
     return bool(member.gossip) and member.id not in unreachable
 
 
 def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
-    """Let an operator look at a step that lasts: its node may be dead, or without the store."""
+    """Mark the blocker of a step as overdue if its node has reported nothing for long.
+
+    The node may be dead, or cut off from the store.
+    """
     is_silent = 0 < step.since_ms <= now_ms - _SILENT_MS and step.in_progress
     return reasons.silent(step, name) if is_silent else step
 
 
 def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
-    """Yield failed preparations, and all others as one reason."""
+    """Yield a blocker for each failed prepare step, and a single one for all running ones."""
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
         member = snapshot.members[turn.node]
@@ -135,12 +139,15 @@ def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iter
     oldest_first = sorted(rollout.preparing, key=lambda turn: turn.at_ms)
     names = [turn.node for turn in oldest_first if turn not in failed]
     if names:
-        found = reasons.preparing(rollout, names, len(unprepared_names(snapshot)))
-        yield _with_silence(found, names[0], now_ms)
+        blocker = reasons.preparing(rollout, names, len(unprepared_names(snapshot)))
+        yield _with_silence(blocker, names[0], now_ms)
 
 
 def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return members that are still drained after their upgrade, even if the rollout has ended."""
+    """Return a blocker for each member that is still drained after its upgrade.
+
+    That can outlast the rollout.
+    """
     drained = groups.names_where(snapshot, is_drained) - names_in_turn(snapshot)
     not_back = {member.id for member in members_not_back(snapshot)}
     return [
@@ -152,7 +159,7 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
 def _paused(
     snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
-    """Yield the pause, unless there is a more specific reason about the member that caused it."""
+    """Yield the blocker for a paused rollout, unless the member that caused it has its own."""
     pause = rollout.pause
     if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
         return
@@ -197,7 +204,7 @@ def _down(
 
 
 def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
-    """Yield members that have their previous version again, and are down."""
+    """Yield a blocker for each member that was rolled back, but is still down."""
     for member in members_not_back(snapshot):
         if not is_drained(member):  # that is a reason of its own
             yield reasons.not_back(member)
@@ -206,22 +213,25 @@ def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
 def _unhealthy(
     snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
-    """Yield unhealthy members, and whether the rollout has upgraded them."""
+    """Yield a blocker for each unhealthy member, which says whether it was upgraded."""
     for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
             if member.id in upgraded_names(snapshot):
-                found = reasons.unhealthy_after(member, member.health, rollout)
+                blocker = reasons.unhealthy_after(member, member.health, rollout)
             else:
-                found = reasons.unhealthy_before(member, member.health)
+                blocker = reasons.unhealthy_before(member, member.health)
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_sampling = member.health.waits_for is HealthWait.SAMPLES
             is_normal = is_sampling and _responds(member, unreachable)
-            yield reasons.sampling(found) if is_normal and not has_paused else found
+            yield reasons.sampling(blocker) if is_normal and not has_paused else blocker
 
 
 def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]) -> list[Member]:
-    """Return upgraded members that are unhealthy or unreachable: resuming would not help."""
+    """Return the upgraded members that are unhealthy or unreachable at this moment.
+
+    Resuming the rollout would not help while there are any.
+    """
     troubled = unhealthy_names(snapshot).union(unreachable)
     if not rollout.phase.goes_forward or not troubled:
         return []
@@ -231,12 +241,12 @@ def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str
 def _unreachable_after(
     snapshot: RolloutSnapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
-    """Yield the member whose unreachability has paused the rollout."""
+    """Yield a blocker if an upgraded member has paused the rollout by being unreachable."""
     pause = rollout.pause
-    found = {member.id: why for member, why in failed_after_upgrade(snapshot, unreachable)}
+    why_failed = {member.id: why for member, why in failed_after_upgrade(snapshot, unreachable)}
     for member in _worse_now(snapshot, rollout, unreachable):
         if pause is not None and member.id == pause.by and is_healthy(member.health):
-            yield reasons.unreachable_after(member, found[member.id], rollout)
+            yield reasons.unreachable_after(member, why_failed[member.id], rollout)
 
 
 def _no_slot(
@@ -282,7 +292,9 @@ def _no_slot(
         and not (name in snapshot.members and is_unconfirmed(record, snapshot.members[name]))
     ]
     stopped = unhealthy_names(snapshot)
-    overdue = [one for one in idle if now_ms >= one.at_ms + _SLOT_IDLE_MS and one.id not in stopped]
+    overdue = [
+        held for held in idle if now_ms >= held.at_ms + _SLOT_IDLE_MS and held.id not in stopped
+    ]
     if overdue and not any(slot.rollout_id for slot in snapshot.slots.values()):
         for slot in overdue:
             yield reasons.slot_not_returned(slot, is_member=slot.id in snapshot.members)

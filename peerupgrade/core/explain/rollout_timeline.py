@@ -1,8 +1,8 @@
 """A rollout over time: when each node was upgraded, and how long its steps took.
 
-Theory of operation: the history has the begin and the end of each node upgrade and pause. The
-master learns of each step, and adds their durations to the entry of the end; see `StepTimes`. If
-another node was master in between, the steps before that are missing.
+Theory of operation: the history has the start and the end of each node upgrade and pause. The
+master learns of each step, and adds their durations to the entry for the end; see `StepTimes`. If
+another node was master in between, the earlier steps are missing.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _TOOK = "; took: "
 _PART = re.compile(r"([a-z ]+) ([0-9.]+) s")
 _BEGINNINGS = (
     *(HistoryKind.ROLLOUT_TO, HistoryKind.TASK, HistoryKind.DOWNGRADE_TO),
-    HistoryKind.ROLLED_BACK,  # also within a rollout, whose begin then comes before it
+    HistoryKind.ROLLED_BACK,  # this also occurs within a rollout, whose start then precedes it
 )
 _GO_ON = (  # the commands that end a pause
     *(HistoryKind.ROLLOUT_RESUMED, HistoryKind.ROLLED_BACK, HistoryKind.ROLLOUT_ABORTED),
@@ -36,9 +36,10 @@ _GO_ON = (  # the commands that end a pause
 
 
 class Part(Struct, frozen=True):
-    """Something that lasted, in seconds since the rollout began.
+    """A period in the timeline of a rollout, in seconds since the rollout began.
 
-    `what`: a step, with its state if it did not just run, such as "install failed"; "" if unknown.
+    `what` is "paused", or a step with its state unless that is running, such as "install failed".
+    It is "" if it is unknown.
     """
 
     what: str
@@ -47,14 +48,15 @@ class Part(Struct, frozen=True):
 
 
 class RolloutTimeline(Struct, frozen=True):
-    """The latest rollout.
+    """The timeline of a rollout: when it paused, and when each node ran which step.
 
     Attributes:
-        title: what the history calls its begin, such as "rollout to 2.0".
-        outcome: how it ended; "" while it runs.
-        lasted_s: until its end, or until now.
-        pauses: when no further node was taken down.
-        nodes: in the order of their upgrades; those that still wait have no parts.
+        title: What the history calls its start, such as "rollout to 2.0".
+        outcome: How it ended; "" while it runs.
+        lasted_s: The time until its end, or until now.
+        pauses: The periods in which no further node was taken down.
+        nodes: The steps of each node, in the order of their upgrades. Nodes that still wait have
+            none.
     """
 
     title: str
@@ -72,7 +74,7 @@ class StepTimes:
     _begun: dict[str, tuple[str, list[tuple[str, float]]]] = field(default_factory=dict)
 
     def member_changed(self, now_s: float, member: Member) -> None:
-        """Note what a member does now."""
+        """Note the time if a member has moved on to another step of its upgrade."""
         progress = member.turn_progress
         if progress is None:
             return
@@ -84,7 +86,10 @@ class StepTimes:
             steps.append((what, now_s))
 
     def add_to(self, request: Request) -> Request:
-        """Add the durations to the history's entry about the end of a node upgrade."""
+        """Add the durations of the steps to a commit that ends node upgrades, for the history.
+
+        Any other request is returned unchanged.
+        """
         if not isinstance(request, Commit) or request.kind != DecisionKind.TURN_ENDED:
             return request
         took = [self._took(name) for name in _names(request.inputs, ":") if name in self._begun]
@@ -101,14 +106,20 @@ class StepTimes:
 
 
 def _names(inputs: str, after: str) -> list[str]:
-    """Return the names with which the parts of a text begin; a note can look like such a part."""
+    """Return the node names in a history text, each of which is followed by `after`.
+
+    A note that contains a semicolon can add a false name.
+    """
     return [part.partition(after)[0] for part in inputs.split("; ")]
 
 
 def latest_rollout(
     history: Iterable[Mapping[str, str]], snapshot: Snapshot | None
 ) -> RolloutTimeline | None:
-    """Return the latest rollout in the history, whose newest entry comes first."""
+    """Build the timeline of the latest rollout from the history; None if it has none.
+
+    The history has the newest entry first. The snapshot adds what a running rollout does now.
+    """
     entries, begin = list[Mapping[str, str]](), None
     for entry in history:
         if entry["kind"] == DecisionKind.ROLLOUT_ENDED and begin is not None:
@@ -128,7 +139,7 @@ def latest_rollout(
 
 @dataclass(slots=True)
 class _Reader:
-    """Collects what the entries of one rollout say, oldest first."""
+    """Builds the timeline of one rollout from its history entries, read oldest first."""
 
     began_ms: int
     outcome: str = ""
@@ -169,7 +180,7 @@ class _Reader:
         self._paused_s = None
 
     def add_present(self, snapshot: Snapshot) -> None:
-        """Add what happens now, and the nodes that still wait."""
+        """Add the steps that are running now to the timeline, and the nodes that still wait."""
         view = rollout_view(snapshot)
         if view is None:
             return
@@ -189,18 +200,18 @@ class _Reader:
 
 
 def _parts(from_s: float, to_s: float, took: str) -> tuple[Part, ...]:
-    """Place the steps of a node upgrade, whose last one ended at `to_s`."""
+    """Turn the recorded durations of a node's steps into periods that end at `to_s`."""
     steps = [(what, float(lasted)) for what, lasted in _PART.findall(took)]
     at_s = max(from_s, to_s - sum(lasted for _, lasted in steps))
-    parts = [Part("", from_s, at_s)]
+    periods = [Part("", from_s, at_s)]
     for what, lasted in steps:
-        parts.append(Part(what.strip(), at_s, min(to_s, at_s + lasted)))
-        at_s = parts[-1].to_s
-    return tuple(one for one in parts if one.to_s > one.from_s)
+        periods.append(Part(what.strip(), at_s, min(to_s, at_s + lasted)))
+        at_s = periods[-1].to_s
+    return tuple(period for period in periods if period.to_s > period.from_s)
 
 
 def _current(part: MemberProgress, from_s: float, began_ms: int, now_s: float) -> tuple[Part, ...]:
-    """Return the step that runs now; when the earlier ones began is not known yet."""
+    """Return the periods of a running node upgrade: its unknown past, and the current step."""
     progress = part.turn_progress
     if progress is None:
         return (Part("", from_s, now_s),)

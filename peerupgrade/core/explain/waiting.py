@@ -42,13 +42,13 @@ def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
     if status.rule == Rule.FORMING and not lacks_quorum and status.switching is None:
         return ""  # the cluster has just formed, and the node is being admitted
     # A node that has just started has not heard of a master yet, which is no cause of its own.
-    found = [
-        one
-        for one in local_blockers(status, 0, store_answers=True)
-        if one.code is not no_master.code or lacks_quorum
+    blockers = [
+        blocker
+        for blocker in local_blockers(status, 0, store_answers=True)
+        if blocker.code is not no_master.code or lacks_quorum
     ]
-    if found:
-        return f"Waiting, because {found[0].evidence}. To do: {found[0].remedy}"
+    if blockers:
+        return f"Waiting, because {blockers[0].evidence}. To do: {blockers[0].remedy}"
     if status.state is NodeState.STARTING and status.switching is not None:
         return (
             f"Waiting for the program's on_acting callbacks for {status.switching}. If this lasts,"

@@ -33,12 +33,10 @@ _REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated
 def find_blockers(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> list[Blocker]:
-    """Return every reason in the store's state; the list is empty if nothing is unfinished.
+    """Return every reason in the store's state why an upgrade or rollout has not finished.
 
-    Args:
-        snapshot: of the store.
-        now_ms: the store's clock.
-        unreachable: members that gossip cannot reach. A rollout counts them as down.
+    The list is empty if nothing is unfinished. `now_ms` is the time on the store's clock. A rollout
+    counts the members in `unreachable`, which gossip cannot reach, as down.
     """
     if not has_rollout(snapshot) or not snapshot.verified:
         return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
@@ -46,8 +44,8 @@ def find_blockers(
     handled = unfinished_names(snapshot)
     expected = _expected_older(snapshot, rollout)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
-    found = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
-    if not found:
+    general = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
+    if not general:
         return shown
     unhealthy = {blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)}
     known = set(shown)
@@ -67,11 +65,11 @@ def find_blockers(
         # A freeze, for example, is known to both.
         return is_handled(blocker) or blocker.code.has(Trait.OF_ROLLOUT) or blocker in known
 
-    return [*shown, *(blocker for blocker in found if not is_covered(blocker))]
+    return [*shown, *(blocker for blocker in general if not is_covered(blocker))]
 
 
 def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
-    """Return the members whose older version is the work of the rollout, or is about to change."""
+    """Return the members whose older version is no blocker, because the rollout handles them."""
     match rollout.kind:
         case RolloutKind.RESTART | RolloutKind.TASK:
             return frozenset()
@@ -85,16 +83,16 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
 
 
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
-    """Add a refused commit, and members that are drained or whose database lacks something."""
-    found, record = drained_blockers(snapshot) + blockers, snapshot.record
+    """Add blockers for a refused commit, drained members and premature schema changes."""
+    extended, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)
-        found += [contracted_early(record, member) for member in early]
+        extended += [contracted_early(record, member) for member in early]
         refused = snapshot.refused_commit
         is_current = refused is not None and refused.revision == record.revision
         if refused is not None and is_current and snapshot.now_ms < refused.at_ms + _REPEATED_MS:
-            found.append(commit_refused(refused))
-    return found
+            extended.append(commit_refused(refused))
+    return extended
 
 
 def _has_contracted_early(member: Member) -> bool:
@@ -104,26 +102,30 @@ def _has_contracted_early(member: Member) -> bool:
 def without_false_alarms(
     blockers: Collection[Blocker], now_ms: int, alive: Collection[str]
 ) -> list[Blocker]:
-    """Let nobody act on what every restart and raise causes for some seconds.
+    """Soften the advice of blockers that every restart or raise causes for a few seconds.
 
-    Excluding a member is no remedy then, nor while it is in `alive`, the members that gossip
-    reaches.
+    While such a blocker is new, operators are told to wait first. Excluding the member is not
+    suggested then, nor while it is in `alive`, the members that gossip reaches.
     """
     shown = []
-    for one in blockers:
-        is_new = now_ms < one.since_ms + _PASSES_WITHIN_MS
-        if is_new and one.code.has(Trait.PASSING) and not one.is_passing:
+    for blocker in blockers:
+        is_new = now_ms < blocker.since_ms + _PASSES_WITHIN_MS
+        if is_new and blocker.code.has(Trait.PASSING) and not blocker.is_passing:
             action = (
-                one.action if one.advises_waiting else f"wait a moment; if it lasts: {one.action}"
+                blocker.action
+                if blocker.advises_waiting
+                else f"wait a moment; if it lasts: {blocker.action}"
             )
-            one = replace(one, action=action, is_passing=True)  # noqa: PLW2901
-        is_there = one.may_be_gone and ((is_new and one.in_progress) or one.subject in alive)
-        shown.append(replace(one, may_be_gone=False) if is_there else one)
+            blocker = replace(blocker, action=action, is_passing=True)  # noqa: PLW2901
+        is_there = blocker.may_be_gone and (
+            (is_new and blocker.in_progress) or blocker.subject in alive
+        )
+        shown.append(replace(blocker, may_be_gone=False) if is_there else blocker)
     return shown
 
 
 def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
-    """Let a rollout say that no action is needed only if that holds for every other reason."""
+    """Remove "no action needed" from a rollout's blocker if another one needs an operator."""
     if all(blocker.in_progress and not blocker.is_overdue for blocker in blockers):
         return list(blockers)
     return [
@@ -135,12 +137,10 @@ def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
 def merge_blockers(
     known: Collection[Blocker], own: Collection[Blocker], *, is_in_turn: bool = False
 ) -> list[Blocker]:
-    """Combine the reasons of the store and of the requested node, each once.
+    """Combine the blockers `known` from the store with a node's `own`, without duplicates.
 
-    Args:
-        known: by the store.
-        own: by the node.
-        is_in_turn: whether the node is down for its upgrade, about which the rollout says more.
+    With `is_in_turn`, the node is down for its upgrade. Its suspension is then left out, because
+    the rollout says more about that.
     """
     named = {(blocker.code, blocker.subject) for blocker in known} if own else ()
     if is_in_turn:
