@@ -20,7 +20,7 @@ from peerupgrade.core.reasons.codes import Code, Reason
 
 
 def every_code() -> dict[Code, Reason[..., Any]]:
-    """Return all kinds of reasons by their code, in the order of the reference."""
+    """Return all kinds of blockers by their code, in the order of the guide's table."""
     modules = (member_reasons, cluster_reasons, node_reasons, data_reasons, rollout_reasons)
-    names = (one for module in modules for one in vars(module).values())
-    return {one.code: one for one in names if isinstance(one, Reason)}
+    names = (value for module in modules for value in vars(module).values())
+    return {value.code: value for value in names if isinstance(value, Reason)}

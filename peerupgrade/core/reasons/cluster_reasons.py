@@ -66,7 +66,7 @@ def no_serving_member(record: ClusterRecord) -> Blocker:
 
 
 def no_record() -> Blocker:
-    """The store does not know the cluster."""
+    """Return the blocker for a store that has no record of the cluster."""
     return Blocker(forming.code, "", 0, "the store has no record of this cluster", "start a node")
 
 
@@ -83,7 +83,10 @@ def forming(record: ClusterRecord, present: int) -> Blocker:
 
 
 def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
-    """The store was empty: it may have lost an existing cluster."""
+    """Return the blocker for a new cluster that waits because its store was empty.
+
+    The store may have lost an existing cluster, whose nodes get time to restore it.
+    """
     return Blocker(
         forming.code,
         "",

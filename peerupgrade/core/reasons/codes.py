@@ -1,4 +1,4 @@
-"""A reason, and the kinds of reasons.
+"""The type `Blocker`, and the decorator that declares a kind of blocker.
 
 To add a kind, write its function with `@reason` in a module of this package, and call it where the
 reason is decided.
@@ -18,7 +18,7 @@ _R = TypeVar("_R")
 
 
 class Trait(Flag):
-    """Properties of kinds of reasons."""
+    """The properties of a kind of blocker, which decide how it is shown and who must act."""
 
     NONE = 0
     MEMBER = auto()  # about one member; shown with its lease and with gossip's evidence
@@ -33,38 +33,40 @@ class Trait(Flag):
 
 
 class Code(str):
-    """Name of a kind of reason, with its traits; API clients read it as `code`."""
+    """The name of a kind of blocker, with its traits; API clients read it as `code`."""
 
     __slots__ = ("traits",)
     traits: Trait
 
     def has(self, trait: Trait) -> bool:
-        """True if this kind has the trait, or one of several."""
+        """True if this kind of blocker has the trait, or any of several combined traits."""
         return bool(trait._value_ & self.traits._value_)  # `in` takes three times as long
 
 
 @dataclass(frozen=True)
 class Reason(Generic[_P, _R]):
-    """A kind of reason; see `reason`. Call it to describe one case."""
+    """A kind of blocker, as declared with `@reason`. Call it to get the blocker for one case."""
 
     code: Code
     remedy: str
     describe: Callable[_P, _R]
 
     def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        """Describe one case."""
+        """Call the decorated function, which builds the blocker for one case."""
         return self.describe(*args, **kwargs)
 
 
 def reason(
     remedy: str, traits: Trait = Trait.NONE, *, code: str = ""
 ) -> Callable[[Callable[_P, _R]], Reason[_P, _R]]:
-    """Declare a kind of reason. The first line of the docstring is its meaning in the guide.
+    """Declare a function as a kind of blocker, that is, a reason why an upgrade waits.
+
+    The first line of the function's docstring is its meaning in the guide.
 
     Args:
-        remedy: for the guide, in general. A `Blocker` has the remedy of its case.
-        traits: of all cases.
-        code: for API clients. Default: the name of the function.
+        remedy: The general remedy, for the guide. Each `Blocker` has the remedy for its own case.
+        traits: The properties that all its cases have.
+        code: The name for API clients; by default, the name of the function.
     """
 
     def declare(describe: Callable[_P, _R]) -> Reason[_P, _R]:
@@ -76,18 +78,18 @@ def reason(
 
 
 class Blocker(Struct, frozen=True, gc=False):
-    """A reason why something has not finished.
+    """A reason why an upgrade has not finished, with its evidence and what to do.
 
     Attributes:
-        code: its kind.
-        subject: a member, a collection or a record; "": the cluster.
-        since_ms: the store's clock when it began.
-        evidence: what is the case, as a clause.
-        action: what an operator can do, often as a command.
-        is_passing: whether it will probably end by itself.
-        may_be_gone: whether the member may be gone for good, and can be excluded then.
-        is_overdue: whether an expected wait has lasted so long that it needs an operator.
-        advises_waiting: whether the action already tells the operator to wait first.
+        code: The kind of the blocker.
+        subject: The member, collection or document that it concerns; "" for the cluster.
+        since_ms: When it began, by the store's clock.
+        evidence: What is the case, as a clause.
+        action: What an operator can do, often as a command.
+        is_passing: Whether it will probably end by itself.
+        may_be_gone: Whether the member may be gone for good, and can be excluded then.
+        is_overdue: Whether an expected wait has lasted so long that it needs an operator.
+        advises_waiting: Whether the action already tells the operator to wait first.
     """
 
     code: Code
@@ -102,7 +104,7 @@ class Blocker(Struct, frozen=True, gc=False):
 
     @property
     def remedy(self) -> str:
-        """What an operator can do, with the last resort."""
+        """What an operator can do, including an exclusion if the member may be gone for good."""
         if not self.may_be_gone:
             return self.action
         then = "; or" if ";" in self.action else ", or"
@@ -110,7 +112,7 @@ class Blocker(Struct, frozen=True, gc=False):
 
     @property
     def in_progress(self) -> bool:
-        """True if it needs no operator."""
+        """True if the blocker is expected to end by itself, without an operator."""
         return self.is_passing or self.code.has(Trait.IN_PROGRESS)
 
     @property

@@ -27,7 +27,7 @@ def converting(record: ClusterRecord, subject: str, evidence: str, remedy: str) 
 
 
 def data_version_pending(record: ClusterRecord) -> Blocker:
-    """Every record is converted, and the data version has not risen yet."""
+    """Return the blocker for a data version that has yet to rise, with no other reason known."""
     return converting(
         record,
         "",
@@ -41,9 +41,9 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
     """A partition of the shared data does not answer.
 
     Args:
-        first: of a series, which usually is on one server.
-        last: of the same series.
-        partitions: number of all of them. Each has its share of a Redis Cluster's slots.
+        first: The first of some consecutive partitions, which usually are on one server.
+        last: The last of them.
+        partitions: The total number of partitions. Each has its share of a Redis Cluster's slots.
     """
     is_one = first == last
     what = f"partition {first}" if is_one else f"partitions {first} to {last}"
@@ -62,7 +62,7 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
 def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Blocker:
     """Records are moved to other partitions.
 
-    `unmoved`: how many are left, by part of the old layout.
+    `unmoved` says how many documents are left in each part of the old layout.
     """
     left = (
         "an old partition does not answer" if unmoved is None else f"{sum(unmoved.values())} left"
@@ -101,7 +101,7 @@ def too_new(name: str, installed: Version, found: Version) -> Blocker:
 
 
 def records_left(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
-    """A collection has records in an older format."""
+    """Return the blocker for a collection that still has documents in an older format."""
     evidence = f"{collection.collection}: {_progress_text(collection)}"
     if collection.remaining_s is not None:
         evidence += f", about {collection.remaining_s:.0f} s left"
@@ -113,7 +113,7 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
 
 
 def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
-    """A collection seems converted, and the final scan has not confirmed it yet."""
+    """Return the blocker for a collection that seems converted, and awaits its final scan."""
     evidence = f"{collection.collection}: {_progress_text(collection)}, a final scan is running"
     return converting(record, collection.collection, evidence, "wait: it takes a moment")
 
@@ -149,10 +149,10 @@ def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
 def parked(collection: CollectionProgress) -> list[Blocker]:
     """Records could not be converted.
 
-    The first ones get a blocker each, the rest share one.
+    The first few documents get a blocker each, and the rest share one.
     """
     name, records = collection.collection, sorted(collection.view.parked.items())
-    found = [
+    blockers = [
         Blocker(
             parked.code,
             f"{name}/{key}",
@@ -166,17 +166,14 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
     if rest := records[_PARKED_SHOWN_MAX:]:
         evidence = f"{len(rest)} more records of {name} cannot be converted"
         action = f"fix the codec, then: peerupgrade data retry {name}"
-        found.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, action))
-    return found
+        blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, action))
+    return blockers
 
 
 def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
-    """A hook has not succeeded yet.
+    """Return the blocker for a hook that has begun, but has not succeeded yet.
 
-    Args:
-        hook: its progress.
-        record: the cluster record.
-        able: names of the members that can run it.
+    `able` names the members that can run it.
     """
     state, code, kind = hook.state, migration.code, "migration"
     if state.phase == HookPhase.BEFORE:
@@ -205,7 +202,10 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
 def hooks_not_begun(
     phase: HookPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
-    """No hook of a version has begun; `able`: names of the members that can run them."""
+    """Return the blocker for a version whose hooks have not begun.
+
+    `able` names the members that can run them.
+    """
     kind = before_step if phase is HookPhase.BEFORE else migration
     action = _runners_text(able, version)
     return kind(version, record.floor_at_ms, action, is_passing=bool(able))
@@ -235,7 +235,7 @@ def _runners_text(able: Collection[str], version: Version) -> str:
 
 
 def hooks_paused(hooks: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:
-    """The same hooks while an operator has paused them."""
+    """Return the blockers of migrations, reworded to say that an operator has paused them."""
     assert record.pause is not None
     paused = f"; paused by {record.pause.by}: {record.pause.reason}"
     action = "peerupgrade data resume"

@@ -16,7 +16,7 @@ from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
 
 def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
-    """Return a reason that ends when the member is started again, or excluded."""
+    """Return a blocker that ends when the member is started again, or excluded."""
     evidence = f"{name} {predicate}"
     return Blocker(code, name, since_ms, evidence, f"start {name} again", may_be_gone=True)
 
@@ -32,8 +32,8 @@ def older_version(
 ) -> Blocker:
     """A member still has an older release.
 
-    After a rollback, that is intended; `not_rolled_back` names the members that it has left out. It
-    is also intended after a downgrade, which has not reached the other members.
+    After a rollback that is intended, and `not_rolled_back` names the members that the rollback has
+    left out. It is also intended after a downgrade that has not reached the other members.
     """
     action = f"install {highest} on {member.id}"
     if not_rolled_back:
@@ -63,7 +63,7 @@ def suspended(name: str, evidence: str, remedy: str, since_ms: int) -> Blocker:
 
 
 def below_acting(record: ClusterRecord, member: Member) -> Blocker:
-    """A version below the acting version is installed, so the member cannot operate."""
+    """Return the blocker for a member whose release is older than the acting version."""
     return Blocker(
         suspended.code,
         member.id,
@@ -119,7 +119,7 @@ def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
 
 
 def not_informed(change: Repartition, member: Member) -> Blocker:
-    """The member has not acknowledged that the shared data gets other partitions (R39)."""
+    """Return the blocker for a member that has not acknowledged a repartition (R39)."""
     predicate = f"has not acknowledged that the shared data gets {change.to} partitions"
     return _missing(unresponsive.code, member.id, change.at_ms, predicate)
 
@@ -135,7 +135,7 @@ def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
 
 
 def unreachable(name: str, since_ms: int) -> Blocker:
-    """Gossip does not reach the member."""
+    """Return the blocker for a member that gossip cannot reach."""
     return _missing(unresponsive.code, name, since_ms, "is unreachable")
 
 
@@ -176,7 +176,7 @@ def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Block
 
 @reason("Upgrade the remaining nodes, or undo the revision.", Trait.MEMBER)
 def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
-    """A contraction of a database was run by hand, before the cluster was ready for it."""
+    """Something was removed from a database by hand, before the cluster was ready for it."""
     revision = member.obstacle_detail
     return Blocker(
         contracted_early.code,

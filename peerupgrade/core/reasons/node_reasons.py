@@ -41,7 +41,10 @@ def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocke
 
 
 def no_quorum(name: str, locks: Sequence[Failed], since_ms: int) -> Blocker:
-    """Too few lock servers vote, so no master can be elected; `locks`: why each did not."""
+    """Return the blocker for too few lock servers to elect a master.
+
+    `locks` has the error of each server that did not vote.
+    """
     reasons = "; ".join(dict.fromkeys(lock.reason for lock in locks))
     evidence = "too few lock servers answer to elect a master"
     refused = dict.fromkeys(lock.hint for lock in locks if lock.refused)

@@ -32,7 +32,7 @@ _WAIT = "no action needed"
 def under_way(rollout: Rollout, left: str) -> Blocker:
     """A rollout is in progress.
 
-    `left`: names the members that it still has to upgrade or roll back.
+    `left` names the members that it still has to upgrade or roll back.
     """
     remedy = how_to_end(rollout)
     match rollout.phase:
@@ -61,12 +61,12 @@ def under_way(rollout: Rollout, left: str) -> Blocker:
 
 
 def may_need_action(under_way: Blocker) -> Blocker:
-    """Return the reason of a running rollout for the case that others may need an operator."""
+    """Reword a rollout's blocker to point to the other reasons instead of "no action needed"."""
     return replace(under_way, action=under_way.action.replace(_WAIT, "see the other reasons"))
 
 
 def in_progress(rollout: Rollout) -> str:
-    """Say that a rollout is in the way."""
+    """Say that a rollout is in progress, for the refusal of a command that must wait for it."""
     return f"{rollout.title} is in progress"
 
 
@@ -86,7 +86,7 @@ def how_to_end(rollout: Rollout) -> str:
 
 
 def raise_held(record: ClusterRecord) -> Blocker:
-    """A rollout holds the acting version."""
+    """Return the blocker that explains why a rollout keeps the acting version from rising."""
     rollout = record.rollout
     assert rollout is not None
     strategy, version = rollout.strategy, rollout.version
@@ -117,7 +117,7 @@ def raise_held(record: ClusterRecord) -> Blocker:
 
 
 def not_judged(turn: Turn) -> Blocker:
-    """A raise waits for the end of a node upgrade, after which the node is judged (R46)."""
+    """Return the blocker for a node whose upgrade must end and be checked before a raise (R46)."""
     evidence = f"{turn.node} has not completed its upgrade, so it has not been judged yet"
     return Blocker(baking.code, "", turn.at_ms, evidence, "wait")
 
@@ -153,7 +153,7 @@ def _bake_text(rollout: Rollout) -> str:
 def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
     """The rollout is paused.
 
-    `recovered`: the member that caused it is healthy again.
+    `recovered` says that the member that caused the pause is healthy again.
     """
     now = f"; {pause.by} is healthy again" if recovered else ""
     return Blocker(
@@ -169,7 +169,7 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
 def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     """Nodes prepare the version while they serve.
 
-    `left`: how many still have to.
+    `left` is the number of nodes that still have to prepare.
     """
     return Blocker(
         preparing.code,
@@ -202,7 +202,7 @@ def handover(master: str, since_ms: int, *, is_overdue: bool) -> Blocker:
 def turn_not_begun(turn: Turn, *, responds: bool) -> Blocker:
     """A node has not started its upgrade.
 
-    `responds`: it is reachable, and was asked just now.
+    `responds` says that the node is reachable, and was asked only a moment ago.
     """
     name, action = turn.node, _WAIT if responds else f"start {turn.node} again"
     return Blocker(
@@ -218,14 +218,10 @@ def turn_not_begun(turn: Turn, *, responds: bool) -> Blocker:
 def turn_step(
     turn: Turn, member: Member, progress: TurnProgress, *, stopped: bool, responds: bool
 ) -> Blocker:
-    """A step of a node upgrade.
+    """Return the blocker that describes the current step of a node upgrade.
 
-    Args:
-        turn: the node upgrade.
-        member: as the store knows it.
-        progress: that the member has reported.
-        stopped: whether it waits for an operator's decision.
-        responds: whether gossip reaches the member.
+    `stopped` says whether the step waits for an operator's decision, and `responds` whether gossip
+    reaches the member.
     """
     is_returning = progress.step is TurnStep.RETURN and progress.state is TurnState.RUNNING
     if (
@@ -236,23 +232,23 @@ def turn_step(
         return _not_healthy_yet(member, member.health, progress)
     if stopped:
         kind = step_failed if progress.state is TurnState.FAILED else step_unknown
-        found = kind(member, progress)
+        blocker = kind(member, progress)
     elif progress.state is TurnState.WAITING:
-        found = step_manual(member, progress)
+        blocker = step_manual(member, progress)
     else:
-        found = step_runs(member, progress, responds=responds)
-    evidence, health = found.evidence, member.health
+        blocker = step_runs(member, progress, responds=responds)
+    evidence, health = blocker.evidence, member.health
     is_told = health is None or (health.note and health.note in progress.note)
     if stopped and progress.step is TurnStep.RETURN and health is not None and not is_told:
         evidence += f"; by the newest probe it {health_text(health)}"
     if progress.is_abandoned(turn):
         returns = f"gets {progress.before} back" if turn.restores else "returns with what it has"
         evidence += f"; this upgrade was abandoned, and the node {returns}"
-    return found if evidence is found.evidence else replace(found, evidence=evidence)
+    return blocker if evidence is blocker.evidence else replace(blocker, evidence=evidence)
 
 
 def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> Blocker:
-    """The node waits for its program, which may be slow to start, or broken."""
+    """Return the blocker for an upgraded node whose program is slow to start, or broken."""
     name, code, remedy = member.id, step_runs.code, f"{_WAIT} if it starts slowly"
     if health.state is HealthState.UNHEALTHY:
         code, remedy = unhealthy_after.code, f"see: peerupgrade upgrade logs {name}"
@@ -267,7 +263,7 @@ def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> 
 
 
 def _or_end(progress: TurnProgress) -> str:
-    """Return the last resort, unless the node already gets its previous version."""
+    """Return the advice to abort the rollout; "" if the node is being rolled back already."""
     if progress.is_restoring:
         return ""
     if progress.task or progress.step is TurnStep.PREPARE:
@@ -304,7 +300,7 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
 
 
 def silent(step: Blocker, name: str) -> Blocker:
-    """Return the reason of a running step for the case that its node has long reported nothing."""
+    """Mark the blocker of a running step as overdue, because its node has long been silent."""
     then = step.action.replace(_WAIT, "wait")
     action = f"check that {name} runs and can reach the store; if so, {then}"
     return replace(step, action=action, is_overdue=True)
@@ -349,7 +345,7 @@ def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
 def drained(member: Member, *, in_rollback: bool) -> Blocker:
     """A node is still drained after its upgrade.
 
-    `in_rollback`: a rollback waits for it.
+    `in_rollback` says that a rollback waits for the node.
     """
     progress, name = member.turn_progress, member.id
     assert progress is not None
@@ -381,16 +377,16 @@ def _down(member: Member, evidence: str) -> Blocker:
 
 @reason("Start it.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
 def member_down(member: Member, state: str) -> Blocker:
-    """A member is down, and the budget is used up.
+    """A member that waits for its upgrade is down.
 
-    `state`: "is down" or "is unreachable".
+    `state` is "is down" or "is unreachable".
     """
     evidence = f"{member.id} has {member.installed} and {state}: it is upgraded once it is up"
     return _down(member, evidence)
 
 
 def not_back(member: Member) -> Blocker:
-    """A member was rolled back, and is down."""
+    """Return the blocker for a member that was rolled back, and is still down."""
     return _down(member, f"{member.id} has its previous version, {member.installed}, and is down")
 
 
@@ -422,12 +418,12 @@ def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str
 
 
 def sampling(unhealthy: Blocker) -> Blocker:
-    """Return the reason of an upgraded member whose checks only need more samples."""
+    """Mark an upgraded member's blocker as harmless, because its checks only need samples."""
     return replace(unhealthy, action=_WAIT, is_passing=True)
 
 
 def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
-    """An upgraded member became unreachable, which has paused the rollout."""
+    """Return the blocker for an upgraded member that has paused the rollout by vanishing."""
     assert rollout.pause is not None
     return Blocker(
         unhealthy_after.code,
@@ -440,7 +436,7 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
 
 
 def abort_command(rollout: Rollout) -> str:
-    """Return how an operator gives up a rollout."""
+    """Return the command with which an operator gives up this rollout."""
     return "upgrade abort --rollback" if rollout.kind.can_be_rolled_back else "upgrade abort"
 
 
@@ -509,7 +505,7 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
 def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
     """Nodes may not be taken down now.
 
-    `begins_ms`: when nodes may be upgraded.
+    `begins_ms` is when nodes may next be upgraded.
     """
     windows, not_before = rollout.strategy.windows, rollout.strategy.not_before
     when, change, since_ms = [], "peerupgrade upgrade change", rollout.started_at_ms
@@ -533,7 +529,10 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
 
 
 def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
-    """A tool keeps the slot of a node that is up, or has left the cluster."""
+    """Return the blocker for a tool that keeps its permission to take a node down.
+
+    The node is up again or has left the cluster, so the tool has probably forgotten its slot.
+    """
     state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
     return Blocker(
         budget_spent.code,
@@ -554,11 +553,11 @@ def budget_spent(
     """Other nodes are down or have the slots.
 
     Args:
-        member: the next one.
-        budget: how many may be down.
-        down: "NAME why", for each that counts.
-        slots: names of those that are up, and count only because a tool has their slot.
-        since_ms: when the last one went down.
+        member: The member that is next.
+        budget: How many members may be down.
+        down: A text such as "n1 is down" for each member that counts.
+        slots: The members that are up, and count only because a tool has their slot.
+        since_ms: When the last of them went down.
     """
     remedies = []
     if len(slots) < len(down):
@@ -582,7 +581,7 @@ def budget_spent(
 def nothing_to_do(version: Version, skipped: Sequence[str]) -> Blocker:
     """Every node already has this version.
 
-    `skipped`: the members that lack it, and are left out of the plan.
+    `skipped` names the members that lack the version, and are left out of the plan.
     """
     evidence, remedy = f"every node has {version} or newer", "plan a newer version"
     if skipped:
