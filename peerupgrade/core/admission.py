@@ -19,11 +19,11 @@ WAITING_RULES = (Rule.FORMING, Rule.DOWNGRADE_UNCONFIRMED)
 
 
 class Admission(Struct, frozen=True):
-    """Result of a request for admission.
+    """Whether a node with certain versions may join the cluster, and in which state.
 
     Attributes:
-        rule: that prevents the node from serving; "" if none does.
-        membership: its membership state; None: it is not admitted.
+        rule: The rule that prevents the node from serving; "" if none does.
+        membership: The state in which it is admitted; None if it is refused.
     """
 
     rule: str
@@ -33,13 +33,13 @@ class Admission(Struct, frozen=True):
 def decide_admission(
     record: ClusterRecord | None, installed: Version, lowest: Version, *, is_member: bool
 ) -> Admission:
-    """Decide about admission by the versions alone.
+    """Decide from its versions alone whether a node may join and serve.
 
     Args:
-        record: of the cluster; None: the first node creates it.
-        installed: version on the node.
-        lowest: the lowest version that it supports.
-        is_member: whether it is registered already, with other versions.
+        record: The cluster record; None if the first node has yet to create it.
+        installed: The version that is installed on the node.
+        lowest: The lowest version that it supports.
+        is_member: Whether it is registered already, with other versions.
     """
     rule = _violated_rule(record, installed, lowest)
     if not rule:
@@ -50,12 +50,10 @@ def decide_admission(
 
 
 def violated_level_rule(level: int, lowest: int, highest: int) -> str:
-    """Return the rule that keeps a release out (R36); "" if none does.
+    """Return the rule that refuses a release of peerupgrade for its protocol levels, or "".
 
-    Args:
-        level: of the cluster; members may still use the one before it.
-        lowest: lowest level that the release speaks.
-        highest: highest level that it speaks.
+    The release speaks the levels from `lowest` to `highest`. It must speak the cluster's `level`
+    and also the one before, which members may still use (R36).
     """
     if highest < level:  # mutant: R36
         return Rule.LEVEL_TOO_LOW
@@ -72,7 +70,8 @@ def _violated_rule(record: ClusterRecord | None, installed: Version, lowest: Ver
     if lowest > record.acting:
         return Rule.LOWEST_ABOVE_ACTING
     if lowest > record.data:  # mutant: R14
-        return Rule.LOWEST_ABOVE_DATA  # R14
+        return Rule.LOWEST_ABOVE_DATA  # it could not read the oldest documents (R14)
     if record.downgraded_from is not None and installed < record.downgraded_from:  # mutant: R13d
-        return Rule.DOWNGRADE_UNCONFIRMED  # R13
+        # Other members may still operate at the newer version (R13).
+        return Rule.DOWNGRADE_UNCONFIRMED
     return ""

@@ -88,7 +88,7 @@ _GOSSIP_READ_S = 1.0  # minimum time between reads of the store that gossip caus
 
 
 class MastershipConfig(Struct, frozen=True):
-    """Settings of the election."""
+    """The settings for electing the master: the number of lock servers and the lock's lifetime."""
 
     servers: int = 1
     ttl_s: float = 3.0
@@ -96,7 +96,10 @@ class MastershipConfig(Struct, frozen=True):
 
 @dataclass(slots=True)
 class NodeCore:
-    """A node. Its public attributes may be read, but not written."""
+    """All logic of one node, as a state machine that turns inputs into effects.
+
+    Its public attributes may be read, but not written.
+    """
 
     config: NodeConfig
     lock: MastershipConfig
@@ -117,8 +120,8 @@ class NodeCore:
     node_upgrade: NodeUpgrade = field(init=False)
     judgement: Judgement = field(init=False)
     gossip: Gossip | None = None
-    _condition_changes: int = 0  # of gossip, as far as the master knows them
-    _gossiped_state: tuple[object, ...] = ()  # of this node
+    _condition_changes: int = 0  # how many changes of reachability the master has been told of
+    _gossiped_state: tuple[object, ...] = ()  # this node's state as it was last given to gossip
     _gossip_read_s: float = -inf  # time of the last read that gossip caused
 
     def __post_init__(self) -> None:
@@ -143,14 +146,9 @@ class NodeCore:
             self.judgement.others = self._older_nodes
 
     def handle(self, now: float, event: Input) -> list[Effect]:
-        """Handle one input.
+        """Handle one input, and return the effects in the order in which to carry them out.
 
-        Args:
-            now: the node's clock in seconds; it never decreases.
-            event: what has happened.
-
-        Returns:
-            The effects, in the order in which to carry them out.
+        `now` is the node's clock in seconds, which never decreases.
         """
         self.membership.now_s = now
         self.membership.epoch_seen = self.mastership.epoch_known
@@ -166,7 +164,8 @@ class NodeCore:
         if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
             durable = event.reply.durable
         effects += self._reconcile_mastership(now, durable)
-        if self.node_upgrade.running is None:  # R34
+        # A preparation must not run beside a step of the node's upgrade (R34).
+        if self.node_upgrade.running is None:
             effects += self.preparation.reconcile()
         effects += self.node_upgrade.reconcile(now)
         if self.checks:
@@ -180,7 +179,7 @@ class NodeCore:
         return effects
 
     def clone(self, rng: Rng) -> NodeCore:
-        """Return a copy that continues independently."""
+        """Return a copy of the node that continues independently, for exploring other orders."""
         clone, timers = copy(self), copy(self.timers)
         clone.rng, clone.timers = rng, timers
         clone.membership = membership = self.membership.clone(rng, timers)
@@ -210,13 +209,14 @@ class NodeCore:
         ]
 
     def _reconcile_mastership(self, now: float, durable: bool) -> list[Effect]:
-        """Keep membership, election and master consistent."""
+        """Let the node stand for election if it may, and start or stop its work as master."""
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""
         may_lead = not self.config.observes or needs_caretaker(view)
         effects = self.mastership.set_eligible(now, self.membership.registered and may_lead, master)
-        if self.config.is_store_intact:  # that is known only of the server that it has found
+        # That is known only of the server that the node found at its start.
+        if self.config.is_store_intact:
             is_later = self.membership.switch.has_operated
             self.master.quarantine_s = self.config.quarantine_ms / 1000 if is_later else 0.0
         if view is not None and view.verification:
@@ -236,7 +236,7 @@ class NodeCore:
 
     @property
     def _is_fenced(self) -> bool:
-        """True if the store has a newer epoch, so this master cannot commit anything."""
+        """True if a newer master has taken over, so the store refuses this one's commits."""
         view, epoch = self.membership.view, self.mastership.epoch
         if not epoch:
             return False
@@ -325,7 +325,7 @@ class NodeCore:
                 return probes + self.membership.installed_changed(now, event)
             case SetAway(away):
                 if not away and self.membership.is_in_upgrade:
-                    return []  # R26: it returns when its upgrade ends
+                    return []  # a node must not serve before its upgrade has ended (R26)
                 return self.membership.set_away(now, away)
             case Resign():
                 return self.mastership.hand_over(now)
@@ -419,7 +419,7 @@ class NodeCore:
     def _member_removed(
         self, now: float, broadcast: MemberExcluded | MemberReplaced
     ) -> list[Effect]:
-        """Handle an incarnation that is no longer a member."""
+        """Handle the broadcast that a member was excluded, or replaced by a newer process."""
         node_id, incarnation = broadcast.id, broadcast.incarnation
         if isinstance(broadcast, MemberReplaced):
             return self.membership.receive_replacement(now, node_id, incarnation)
@@ -432,7 +432,8 @@ class NodeCore:
         effects = self.mastership.receive_heartbeat(now, heartbeat)
         known = self.membership.view
         order = known.record.order if known is not None and known.record is not None else None
-        # If the orders differ, a change was missed or the store has lost writes.
+        # Another server process or revision means a missed change, or that the store has lost
+        # writes.
         is_other = known is not None and heartbeat.identity not in ("", known.identity)
         if is_other or (heartbeat.revision, heartbeat.record_epoch) != order:  # mutant: L1b
             effects += self.membership.read_again(now)
@@ -472,7 +473,7 @@ class NodeCore:
                 assert_never(timer)
 
     def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
-        """Keep gossip consistent with the membership and the record of this node."""
+        """Pass changes of this node's state and of its cluster record on to gossip."""
         membership = self.membership
         if not membership.registered:
             stopped = membership.state is NodeState.STOPPED
@@ -519,7 +520,8 @@ class NodeCore:
         record = newer_record_in(packet, self.gossip.record)
         if record is None:
             return effects
-        if not self.membership.accepts_record(record):  # R24
+        # The record may be one that the store has lost, so only the store can confirm it (R24).
+        if not self.membership.accepts_record(record):
             if now < self._gossip_read_s + _GOSSIP_READ_S:
                 return effects
             self._gossip_read_s = now
@@ -550,10 +552,10 @@ class NodeCore:
 
     @property
     def member_state(self) -> MembershipState | None:
-        """The membership state that the store knows; None while not registered."""
+        """Whether this node serves, is on standby or is away; None while it is not registered."""
         return self.membership.member_state if self.membership.registered else None
 
 
 def _replaces(record: ClusterRecord, known: ClusterRecord | None) -> bool:
-    """True for a newer record, and for a record of another cluster."""
+    """True if `record` is newer than the known one, or belongs to another cluster."""
     return known is None or record.generation != known.generation or is_newer(record, known)

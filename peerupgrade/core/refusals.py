@@ -22,14 +22,9 @@ VERSION_RULES = (
 def refusal_error(
     refused: Refused, node_id: str, installed: Version, lowest: Version, scheme: str
 ) -> RefusedError:
-    """Return the error to show to the caller.
+    """Turn the store's refusal of a node's request into an error with a remedy.
 
-    Args:
-        refused: the store's reply.
-        node_id: the node that sent the request.
-        installed: the version installed on it.
-        lowest: the lowest version that it supports.
-        scheme: its version scheme; see `Scheme.text`.
+    `installed`, `lowest` and `scheme` are the node's versions and the text of its version scheme.
     """
     rule, record = refused.rule, refused.view.record
     if rule in VERSION_RULES:
@@ -56,10 +51,7 @@ def _level_message(rule: str, node_id: str, level: int) -> tuple[str, str]:
 def replaced_message(name: str, address: str, other: Member | None) -> tuple[str, str]:
     """Return message and remedy for a node whose place another process has taken.
 
-    Args:
-        name: of both nodes.
-        address: of the node that was replaced.
-        other: the member that is registered under this name.
+    `address` is that of the replaced node, and `other` is the member that now has its name.
     """
     here = f"{name} at {address}" if address else name
     where = f" at {other.address}" if other is not None and other.address else ""
@@ -72,12 +64,10 @@ def replaced_message(name: str, address: str, other: Member | None) -> tuple[str
 
 
 def other_store_error(name: str, was: str, now: str) -> RefusedError:
-    """Return the error for a node whose cluster is in another store.
+    """Return the error for a node whose saved cluster is in another store than its settings say.
 
-    Args:
-        name: of the node.
-        was: place of the store that last admitted it.
-        now: place of the store in its settings; "": none is given.
+    `was` is the place of the store that last admitted the node. `now` is the place in its settings,
+    or "" if they give none.
     """
     here = f"but the store at {now} does not have it" if now else "but no store is given"
     back = f"give --store {was} again" if "://" in was else "start the node without a store again"
@@ -90,7 +80,7 @@ def other_store_error(name: str, was: str, now: str) -> RefusedError:
 
 
 def unverified_error() -> RefusedError:
-    """Return the error for requests that an unverified store cannot decide."""
+    """Return the error for a request that must wait, because the store may have lost writes."""
     return RefusedError(
         "the store has restarted, failed over or was wiped, and is not verified yet",
         rule=Rule.UNVERIFIED,
@@ -172,9 +162,9 @@ def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
     """Return message and remedy for a node whose version scheme differs from the cluster's.
 
     Args:
-        outcome: what that means for the node, as a clause.
-        own: the node's scheme; see `Scheme.text`.
-        cluster: the cluster's scheme, which is not compatible.
+        outcome: The beginning of the message, such as "node 'n1' is not admitted".
+        own: The text of the node's scheme.
+        cluster: The text of the cluster's scheme, which is not compatible.
     """
     name, wanted = own.partition("\n")[0], cluster.partition("\n")[0]
     if name != wanted:
@@ -205,12 +195,12 @@ def version_message(
     """Return message and remedy for a node whose versions are refused.
 
     Args:
-        rule: one of `VERSION_RULES`.
-        record: to which the rule was applied.
-        node: the subject of the message.
-        installed: the version installed on the node.
-        lowest: the lowest version that it supports.
-        outcome: what that means for the node, as a predicate.
+        rule: One of `VERSION_RULES`.
+        record: The cluster record to which the rule was applied.
+        node: The subject of the message, such as "a new node".
+        installed: The version installed on the node.
+        lowest: The lowest version that it supports.
+        outcome: The words that follow the subject, such as "does not operate".
     """
     acting = record.acting if record else None
     floor = record.floor if record else None
