@@ -2,7 +2,8 @@
 
 The simulator, the exploration of small worlds and the checker of real runs call these after every
 event; production code does not. Each returns None, or a message that begins with the invariant's
-name.
+number, such as S1. The guide lists them in `guarantees.md`. A docstring that begins with such a
+number states what must hold.
 """
 
 from __future__ import annotations
@@ -32,9 +33,10 @@ class OperatingNode(Struct, frozen=True):
     installed: Version
     lowest: Version
     version: Version
-    level: int = LOWEST_LEVEL  # of the protocol that it uses
+    level: int = LOWEST_LEVEL  # the protocol level that it uses
     levels: tuple[int, int] = (LOWEST_LEVEL, LOWEST_LEVEL)  # lowest and highest that it speaks
-    provisional: Version | None = None  # whose provisional behaviour it shows, too
+    # The next version, while its behaviour is on for a probation.
+    provisional: Version | None = None
 
 
 # --- one moment -----------------------------------------------------------------------------------
@@ -91,7 +93,7 @@ def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """S27: every operating node has the version whose provisional behaviour another one shows."""
+    """S27: while one node tries out a version's behaviour, all operating nodes have it."""
     trying = [node for node in operating if node.provisional is not None]
     for node in operating if trying else ():
         for other in trying:
@@ -106,13 +108,15 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
 def runs_as_member(
     node_id: str, supported: tuple[Version, Version], acting: Version | None, *, has_left: bool
 ) -> str | None:
-    """S31: an unconfirmed program belongs to a member, and supports the acting version.
+    """S31: a program that runs before the store confirms its node is safe to run.
+
+    Its node must still be a member, and it must support the acting version.
 
     Args:
-        node_id: the unconfirmed node.
-        supported: the lowest and the highest version that its program supports.
-        acting: of the cluster; None: the store cannot know this member.
-        has_left: whether the member had left before its restart.
+        node_id: The unconfirmed node.
+        supported: The lowest and the highest version that its program supports.
+        acting: The cluster's acting version; None if the store cannot know this member.
+        has_left: Whether the member had left before its restart.
     """
     if has_left:
         return f"S31: the program of {node_id} runs unconfirmed, although the node has left"
@@ -126,7 +130,7 @@ def runs_as_member(
 
 
 def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> str | None:
-    """S34: a program that goes on during its node's upgrade behaves as the cluster does."""
+    """S34: a program that keeps running during its node's upgrade has the acting version."""
     if told == acting:
         return None
     return f"S34: the program of {node_id} goes on at {told}, the cluster acts at {acting}"
@@ -145,19 +149,19 @@ def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> s
 def documents_readable(
     formats: Collection[Version], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """S6: every operating node can read every record; `formats`: those of the records."""
+    """S6: every operating node can read the formats of all stored documents."""
     for node in operating:
-        for found in formats:
-            if not node.lowest <= found <= node.installed:
+        for format_ in formats:
+            if not node.lowest <= format_ <= node.installed:
                 return (
-                    f"S6: a record is in format {found}, {node.id} reads {node.lowest} to"
+                    f"S6: a record is in format {format_}, {node.id} reads {node.lowest} to"
                     f" {node.installed}"
                 )
     return None
 
 
 def no_older_document(data: Version | None, formats: Collection[Version]) -> str | None:
-    """S9: no record is older than the data version."""
+    """S9: no document is older than the data version."""
     oldest = min(formats, default=None)
     if data is not None and oldest is not None and oldest < data:
         return f"S9: the data version is {data}, a record is in format {oldest}"
@@ -165,7 +169,7 @@ def no_older_document(data: Version | None, formats: Collection[Version]) -> str
 
 
 def converted_once(key: str, brought_through: Sequence[Version], format_: Version) -> str | None:
-    """S11: a record is converted to each format once, and ends in the format that it names."""
+    """S11: a document is converted to each format once, and ends in the format it names."""
     for before, after in pairwise(brought_through):
         if after <= before:
             return f"S11: record {key} was converted to {after} after {before}"
@@ -177,21 +181,21 @@ def converted_once(key: str, brought_through: Sequence[Version], format_: Versio
 
 
 def no_write_lost(key: str, found: int | None, written: int | None) -> str | None:
-    """S11: a record contains its newest write; writes are numbered."""
+    """S11: a document contains its newest write. Writes are identified by numbers."""
     if found != written:
         return f"S11: record {key} holds write {found}, the newest is {written}"
     return None
 
 
 def newest_is_read(key: str, found: int | None, possible: Collection[int | None]) -> str | None:
-    """S28: a read finds the newest write, or one that was made meanwhile."""
+    """S28: a read returns the newest write of a document, or one made during the read."""
     if found not in possible:
         return f"S28: record {key} was read with write {found}, the newest are {possible}"
     return None
 
 
 def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> str | None:
-    """S29: a store that was verified knows where the members have written."""
+    """S29: a verified store has not forgotten to which partitions its members have written."""
     if persisted is None or persisted.generation != record.generation:
         return None
     if persisted.layout > record.layout:
@@ -202,7 +206,7 @@ def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> st
 def excluded_never_operates(
     excluded: Collection[tuple[str, int]], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """S8: an excluded start and incarnation never operates again."""
+    """S8: a start of a node that was excluded never operates again."""
     for node in operating:
         if node.start in excluded:
             return f"S8: {node.id} operates although incarnation {node.start[1]} was excluded"
@@ -225,9 +229,9 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
 
 
 def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
-    """S6: once all members have confirmed a downgrade, no record is newer than the acting version.
+    """S6: once all members have confirmed a downgrade, no document has a newer format.
 
-    `formats`: those of the records.
+    `formats` are those of the stored documents.
     """
     newest = max(formats, default=None)
     if not record.downgrades or not record.is_settled or record.acting is None or newest is None:
@@ -240,7 +244,10 @@ def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> st
 def epoch_given_once(
     given: Mapping[tuple[str, int], str], generation: str, epoch: int, token: str
 ) -> str | None:
-    """S4: no epoch is assigned twice; `given`: generation and epoch -> its token."""
+    """S4: no two masters get the same epoch.
+
+    `given` has the token of the master for each cluster generation and epoch so far.
+    """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
 
@@ -248,7 +255,7 @@ def epoch_given_once(
 def revision_written_once(
     written: Collection[tuple[str, int, int]], generation: str, epoch: int, revision: int
 ) -> str | None:
-    """S4: each epoch and revision is written at most once."""
+    """S4: no two cluster records are written with the same epoch and revision."""
     if (generation, epoch, revision) in written:
         return f"S4: epoch {epoch} and revision {revision} were written twice"
     return None
@@ -266,7 +273,8 @@ def node_never_falls_back(
 ) -> str | None:
     """S5: a node's operating version never falls; S10: not even if the store has lost writes.
 
-    `highest`, `reached`: the acting order of the records by which it operated and operates now.
+    `highest` and `reached` are the `acting_order` of the newest record by which the node has
+    operated, and of the one by which it operates now.
     """
     if highest is None or reached >= highest:
         return None
@@ -295,7 +303,7 @@ def no_raise_while_held(held: bool, before: Version | None, after: Version | Non
 def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str | None:
     """S13: the acting version never passes a member that was not excluded.
 
-    `registered`: versions installed on the running members, whether they serve or not.
+    `registered` has the versions installed on the running members, whether they serve or not.
     """
     for node_id, installed in registered.items():
         if installed < acting:
@@ -311,7 +319,10 @@ def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -
 
 
 def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str | None:
-    """S14: a raise locks no registered member out; `stopped`: versions that will start again."""
+    """S14: a raise locks out no member that is stopped.
+
+    `stopped` has the versions with which these members will start again.
+    """
     for node_id, installed in stopped.items():
         if installed < acting:
             return f"S14: raised to {acting}, {node_id} is stopped and has {installed}"
@@ -319,7 +330,10 @@ def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str
 
 
 def no_raise_while_away(members: Iterable[Member]) -> str | None:
-    """S14, by R26: no raise while a member is away, because it may return with an older version."""
+    """S14: the acting version does not rise while a member is away (R26).
+
+    That member may return with an older version.
+    """
     for member in members:
         if member.membership is MembershipState.AWAY:
             return f"S14: raised while {member.id} is away and may return with an older version"
@@ -327,7 +341,7 @@ def no_raise_while_away(members: Iterable[Member]) -> str | None:
 
 
 def within_budget(down: Collection[str], budget: int) -> str | None:
-    """S15: never are more nodes down by permission than the budget allows."""
+    """S15: no more nodes are taken down with permission than the budget allows."""
     if len(down) > budget:
         return f"S15: {', '.join(sorted(down))} are down together, the budget is {budget}"
     return None
@@ -369,7 +383,7 @@ def hooks_have_run(
 ) -> str | None:
     """S17: the hooks that a version requires have succeeded.
 
-    `announced`: the versions for which any member had hooks of that phase since the floor rose.
+    `announced` has the versions for which any member had hooks of that phase since the raise began.
     """
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
@@ -379,7 +393,10 @@ def hooks_have_run(
 
 
 def drained_before_install(node_id: str, member: Member | None, *, operates: bool) -> str | None:
-    """S18: nothing is installed on a node in service; `member`: None if the store is unverified."""
+    """S18: nothing is installed on a node in service.
+
+    `member` is the node as the store knows it, or None if the store is unverified.
+    """
     if operates:
         return f"S18: software is installed on {node_id} while it operates"
     if member is not None and member.membership is MembershipState.SERVING:
@@ -388,9 +405,11 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
 
 
 def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | None) -> str | None:
-    """S21: no raise in a rollback, a downgrade, a pause, a bake time or a probation.
+    """S21: the acting version does not rise while a rollout holds it.
 
-    `before`: the record before the change.
+    That is during a rollback, a downgrade, a pause, a bake time or a probation.
+
+    `before` is the cluster record before the change, and `after` is the acting version after it.
     """
     rollout = before.rollout if before is not None else None
     if before is None or rollout is None or before.acting is None:
@@ -418,14 +437,14 @@ def has_previous_version(
     """S30: after a rollback, a node that was upgraded serves with exactly what it had before.
 
     Args:
-        node_id: a node on which the rollout has begun to install its version.
-        had: what was installed then.
-        member: the same node at the end of the rollback.
-        is_readable: whether its software is complete.
+        node_id: A node on which the rollout has begun to install its version.
+        had: What was installed then.
+        member: The same node at the end of the rollback.
+        is_readable: Whether its software is complete.
     """
     if not is_readable or not member.installed.is_same_build(had):
-        found = member.installed if is_readable else "something unreadable"
-        return f"S30: rolled back, but {node_id} has {found} installed, not {had}"
+        actual = member.installed if is_readable else "something unreadable"
+        return f"S30: rolled back, but {node_id} has {actual} installed, not {had}"
     work = member.turn_progress
     if member.membership is not MembershipState.SERVING or (
         work is not None and work.state is not TurnState.ENDED
@@ -442,9 +461,9 @@ def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None
 
 
 def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
-    """S33: a downgrade takes nodes down once all have confirmed the lower acting version.
+    """S33: a downgrade takes nodes down only after all have confirmed the lower version.
 
-    `before`: the record when the turn was given.
+    `before` is the cluster record at the time when the node's upgrade was ordered.
     """
     if before.downgraded_from is None:
         return None
@@ -464,10 +483,10 @@ def only_healthy_upgraded(
     """S20: a node is upgraded only while all upgraded nodes are healthy.
 
     Args:
-        rollout: just after `turn` was given, and perhaps others with it.
-        turn: one of its turns.
-        members: at that moment.
-        given: the turns of this rollout that install its version.
+        rollout: The rollout just after `turn` was given, perhaps together with others.
+        turn: The order to upgrade one node.
+        members: The members at that moment.
+        given: The ids of the rollout's turns that install its version.
     """
     taken = members[turn.node]
     if _rolls_back(rollout, turn) or taken.membership is MembershipState.STANDBY:
@@ -487,10 +506,10 @@ def all_have_prepared(
     """S25: no node is taken down for an upgrade before all that serve have it ready.
 
     Args:
-        rollout: just after `turn` was given, and perhaps others with it.
-        turn: one of its turns.
-        members: at that moment.
-        ready: nodes that have prepared for this rollout.
+        rollout: The rollout just after `turn` was given, perhaps together with others.
+        turn: The order to upgrade one node.
+        members: The members at that moment.
+        ready: The nodes that have prepared for this rollout.
     """
     if _rolls_back(rollout, turn) or turn.task:
         return None
@@ -513,10 +532,10 @@ def nothing_upgraded_while_frozen(
     """S26: in a freeze, no node is taken down for an upgrade, and the acting version does not rise.
 
     Args:
-        before: the record before a commit of the master.
-        after: the record that was committed.
-        members: at that moment.
-        now_ms: the same by the store's clock.
+        before: The record before a commit of the master.
+        after: The record that was committed.
+        members: The members at that moment.
+        now_ms: The time of the commit, by the store's clock.
     """
     freeze = before.freeze_at(now_ms)
     if freeze is None or before.acting is None or before.downgraded_from is not None:
@@ -532,12 +551,12 @@ def nothing_upgraded_while_frozen(
 
 
 def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
-    """True if the node gets back what it had before this rollout, which needs no care."""
+    """True if a node upgrade is a rollback, to which the rules for upgrades do not apply."""
     return turn.restores and rollout.kind is not RolloutKind.DOWNGRADE
 
 
 def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | None:
-    """S23: no raise while the installed version does not run on a serving member (R33)."""
+    """S23: the acting version does not rise while a required program is unhealthy (R33)."""
     for member in members:
         required = member.health is not None and member.health.required
         if (
@@ -552,9 +571,10 @@ def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | No
 def rejected_release_is_gone(
     node_id: str, work: TurnProgress, rejected: Version, acting: Version
 ) -> str | None:
-    """S35: a node does not end its upgrade with a release installed that has not taken over.
+    """S35: a node does not return to service with a release that was never put in charge.
 
-    It cannot return to a version below the acting one, and an operator may give up the undo.
+    There are two exceptions: the node cannot return to a version below the acting one, and an
+    operator may give up undoing the installation.
     """
     if work.undo_began is not None or work.before < acting:
         return None
@@ -562,7 +582,10 @@ def rejected_release_is_gone(
 
 
 def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) -> str | None:
-    """S36: no raise while a serving node is in its upgrade; `before`: the record until then."""
+    """S36: the acting version does not rise while a serving node is in its upgrade.
+
+    `before` is the cluster record before the raise.
+    """
     for turn in before.rollout.turns if before.rollout is not None else ():
         member = members.get(turn.node)
         if not turn.task and member is not None and member.membership is MembershipState.SERVING:
@@ -571,17 +594,19 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
 
 
 def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) -> str | None:
-    """S37: a script takes no healthy node down while the programs of too many others are not."""
+    """S37: a script may take a healthy node down only if few enough others are out of order."""
     if not _has_working_program(taken):
         return None
-    down = [one.id for one in members if one is not taken and not _has_working_program(one)]
+    down = [
+        member.id for member in members if member is not taken and not _has_working_program(member)
+    ]
     if len(down) < budget:
         return None
     return f"S37: {taken.id} gets a slot while {', '.join(down)} do not serve"
 
 
 def returned_when_healthy(member: Member) -> str | None:
-    """S37: the slot of a node that was taken down is returned only once its program is healthy."""
+    """S37: a node that was taken down counts as back only once its program is healthy."""
     if is_healthy(member.health):
         return None
     return f"S37: the slot of {member.id} is returned while its program is not healthy"
@@ -594,7 +619,10 @@ def _has_working_program(member: Member) -> bool:
 
 
 def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str | None:
-    """S38: a node confirms a version only once the lasting part of its switch has succeeded."""
+    """S38: a node confirms a version only once its program has really switched to it.
+
+    This concerns switches that change something lasting, such as a database.
+    """
     if switched_to == str(acting):
         return None
     return (
@@ -607,7 +635,7 @@ def step_ran_once(
 ) -> str | None:
     """S19: a completed step never runs again, except `prepare` and `verify`.
 
-    `ended`: turn, step and attempt of all completed steps.
+    `ended` has the turn, the step and the attempt of each completed step.
     """
     may_repeat = work.step in (TurnStep.PREPARE, TurnStep.VERIFY)
     if not may_repeat and (work.turn, work.step, work.attempt) in ended:

@@ -1,4 +1,4 @@
-"""Effects of each request on the store: its rules, in memory.
+"""The rules of the store in memory: what each request does to its state.
 
 Theory of operation: `execute` is one transaction, a function of the state, the request, the store's
 clock and the identity of the server process. The scripts in `adapters/redis/lua` do the same inside
@@ -69,13 +69,13 @@ __all__ = ["LockState", "StoreState", "execute", "execute_lock", "snapshot"]
 def execute(
     state: StoreState, request: ServerRequest, now_ms: int, identity: str
 ) -> tuple[Reply, list[Broadcast]]:
-    """Carry out a request.
+    """Carry out a request on the in-memory store, as one transaction.
 
     Args:
-        state: changed in place.
-        request: what to do.
-        now_ms: the store's clock.
-        identity: of the server process and its replication history.
+        state: The state of the store, which is changed in place.
+        request: The request to carry out.
+        now_ms: The time on the store's clock.
+        identity: Identifies the server process and its replication history.
 
     Returns:
         The reply and the broadcasts, in order.
@@ -86,7 +86,7 @@ def execute(
 
 
 def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
-    """Return everything, after removing expired documents, because they are counted until then."""
+    """Return the whole state, after removing expired documents, which count until then."""
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))

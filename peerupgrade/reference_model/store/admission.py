@@ -33,9 +33,12 @@ _SEEDS = 6  # some may be unreachable
 
 
 def seeds(tx: Transaction, request: FindSeeds) -> Reply:
-    """Return the gossip addresses of a few members, except those that a copied store has."""
+    """Return the gossip addresses of a few other members, for a node that has just joined.
+
+    Addresses that a copied store has brought from another cluster are left out.
+    """
     since_ms = tx.state.unverified_since_ms
-    members = [one for one in tx.state.members.values() if one.gossips_here(since_ms)]
+    members = [member for member in tx.state.members.values() if member.gossips_here(since_ms)]
     at = request.draw % len(members) if members else 0
     drawn = (members[at:] + members[:at])[:_SEEDS]
     return SeedsFound(tuple(member.gossip for member in drawn if member.id != request.id))
@@ -161,7 +164,7 @@ def _admitted_member(
 
 
 def report(tx: Transaction, request: Report) -> Reply:
-    """Record what a member reports."""
+    """Store the state that a member reports, and renew its lease."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -197,14 +200,17 @@ def report(tx: Transaction, request: Report) -> Reply:
 
 
 def _reported_membership(known: Member, request: Report) -> MembershipState:
-    """Return standby for changed versions, until the member is admitted with them (R31)."""
+    """Return the membership state to store for a member's report.
+
+    A member that reports new versions is on standby until it is admitted with them (R31).
+    """
     same = (request.installed, request.lowest) == (known.installed, known.lowest)
     stands_by = request.membership is MembershipState.SERVING and not same
     return MembershipState.STANDBY if stands_by else request.membership
 
 
 def _is_unchanged(member: Member, known: Member) -> bool:
-    """True if nothing but the lease and the number of the request differ."""
+    """True if a report changes nothing about a member but its lease and sequence number."""
     if not same_text(member.installed, known.installed):
         return False
     return member == replace(known, lease_until_ms=member.lease_until_ms, number=member.number)
@@ -239,7 +245,8 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     state, record = tx.state, tx.state.record
     if record is None:
         return Unverified(tx.view)
-    if record.identity != tx.identity and tx.is_quarantined:  # R16
+    # Members first get time to restore the store (R16).
+    if record.identity != tx.identity and tx.is_quarantined:
         return Unverified(tx.view)
     untrusted = tx.untrusted_reply(request) if request.token else None
     if untrusted is not None:
@@ -272,7 +279,7 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     why = f"{request.id}: {request.reason}"
     if record.data_layout.is_own_store:
         tx.add_history(HistoryKind.EXCLUDED, request.by, why, record)
-    else:  # R38: a newer record makes the master renew all fences
+    else:  # a newer record makes the master update all partitions (R38)
         last = (record.era, state.members_revision)
         changed = replace(record, revision=record.revision + 1, exclusion=last)
         tx.write(changed, HistoryKind.EXCLUDED, request.by, why)
@@ -280,7 +287,7 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
 
 
 def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
-    """Return the rule that forbids an exclusion without confirmation; "" if none does."""
+    """Return the rule that forbids excluding a member that may still run; "" if none does."""
     if known.lease_ms == 0:
         return Rule.MAY_BE_ALIVE
     if request.token and known.lease_until_ms != request.lease_until_ms:  # mutant: R2e

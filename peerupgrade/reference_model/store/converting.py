@@ -39,12 +39,13 @@ PARKED_MAX = 1000  # more failures mean that the codec is broken, not the docume
 
 
 def convert(tx: Transaction, request: Convert) -> Reply:
-    """Write converted documents, advance the checkpoint and return the next share."""
+    """Write a batch of converted documents, save the progress, and return the next batch."""
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
     record = tx.state.record
     assert record is not None
+    # Conversion needs all members to have switched, and a store that has lost no writes.
     if not record.is_converting or record.identity != tx.identity:  # R13, R16; mutant: R28b
         return NothingToConvert()
     collection = tx.state.collections.get(request.collection)
@@ -75,7 +76,10 @@ def convert(tx: Transaction, request: Convert) -> Reply:
 
 
 def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int) -> Checkpoint:
-    """Return the checkpoint to continue from. A cursor is valid for one server process only."""
+    """Return the progress from which a conversion continues.
+
+    It starts over for a new raise, and its cursor is valid for one server process only.
+    """
     if known is None or known.raised_revision != raised_revision:
         return Checkpoint(raised_revision, tx.identity, started_at_ms=tx.now_ms)
     if known.identity != tx.identity:
@@ -84,7 +88,7 @@ def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int)
 
 
 def _unchanged_document(collection: CollectionState, result: Conversion) -> StoredDocument | None:
-    """Return the document if it has not changed since it was read."""
+    """Return the stored document if it is unchanged since it was read for its conversion."""
     document = collection.documents.get(result.key)
     # mutant: R28
     same = document is not None and (document.format, document.stamp) == (
@@ -110,7 +114,7 @@ def _write_converted(
 
 
 def _is_processed(collection: CollectionState, result: Conversion) -> bool:
-    """True unless the document has failed and there was no room to note that."""
+    """True unless a document's conversion failed, and the list of failures had no room for it."""
     return (
         not result.error
         or result.key in collection.parked
@@ -119,7 +123,7 @@ def _is_processed(collection: CollectionState, result: Conversion) -> bool:
 
 
 def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Convert) -> Checkpoint:
-    """Return the checkpoint after the share that was just written."""
+    """Return the progress of a conversion after the batch that was just written."""
     if request.share_end != "0":
         return replace(checkpoint, cursor=request.share_end)
     if not checkpoint.older:  # a complete pass has found no older document
@@ -136,7 +140,7 @@ def _older_counts(collection: CollectionState, target: str) -> dict[str, int]:
 def _next_share(
     tx: Transaction, collection: CollectionState, checkpoint: Checkpoint, request: Convert
 ) -> Share:
-    """Return the next share and reserve it for this node."""
+    """Return the next batch of documents to convert, and reserve it for the requesting node."""
     next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
     share = tuple(
         (key, document)
@@ -156,11 +160,12 @@ def _next_share(
 
 
 def audit(tx: Transaction, request: Audit) -> Reply:
-    """Scan for documents in other formats, on behalf of the master."""
+    """Scan the next documents of a collection for older formats, on behalf of the master."""
     state, record = tx.state, tx.state.record
-    if record is None or tx.is_fenced(request.epoch, request.token):  # R1
+    # A newer master has taken over (R1).
+    if record is None or tx.is_fenced(request.epoch, request.token):
         return Fenced(tx.view)
-    if record.identity != tx.identity:  # R16
+    if record.identity != tx.identity:  # the store may have lost writes (R16)
         return Unverified(tx.view)
     collection = state.collections.get(request.collection, CollectionState())
     purge(tx, collection)
@@ -180,7 +185,7 @@ def audit(tx: Transaction, request: Audit) -> Reply:
     ]
     for format_ in set(older) - set(collection.counts):
         collection.count(format_, older.count(format_))
-    # R13: older documents could still appear behind the scan.
+    # Until all members have switched, older documents could still appear behind the scan (R13).
     if not record.is_settled:  # mutant: R13a
         return Audited(False, len(older))
     collection.audit = (
@@ -192,7 +197,7 @@ def audit(tx: Transaction, request: Audit) -> Reply:
 def resolve(tx: Transaction, request: Resolve) -> Reply:
     """Apply an operator's decision about documents that could not be converted."""
     record = tx.state.record
-    if record is None or record.identity != tx.identity:  # R16
+    if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
         return Unverified(tx.view)
     if record.repartition is not None:  # mutant: R39 resolved
         return Conflict(tx.view)

@@ -77,7 +77,7 @@ def write_command(
 
 
 def _drawn_gap(token: str) -> int:
-    """Return a number below `_DRAWN_GAPS`, as `claim.lua` does."""
+    """Derive a small pseudo-random number from a master's token, as `claim.lua` does."""
     drawn = 0
     for byte in token.encode():
         drawn = (31 * drawn + byte) % _DRAWN_GAPS
@@ -85,10 +85,11 @@ def _drawn_gap(token: str) -> int:
 
 
 def claim(tx: Transaction, request: Claim) -> Reply:
-    """Assign the next epoch to the holder of the lock.
+    """Make the holder of the lock master, and assign it the next epoch.
 
-    Until the store is verified, another server may be in use as the store, too, and assign epochs,
-    maybe at the same moment. So the random token draws a gap.
+    The epoch is a fencing token: the store refuses commits with any older one (R1). Until the store
+    is verified, another server may be in use as the store, too, and assign epochs, maybe at the
+    same moment. So a gap is added that depends on the random token.
     """
     state, record = tx.state, tx.state.record
     if record is None or (tx.identity not in (record.identity, state.unverified_identity)):
@@ -112,10 +113,10 @@ def commit(tx: Transaction, request: Commit) -> Reply:
     state, record = tx.state, tx.state.record
     if record is None or record.generation != request.record.generation:
         return Unverified(tx.view)
-    if tx.is_fenced(request.epoch, request.token):  # R1
+    if tx.is_fenced(request.epoch, request.token):  # a newer master has taken over (R1)
         return Fenced(tx.view)
     if request.repair:
-        if tx.is_quarantined:  # R16
+        if tx.is_quarantined:  # members may still be restoring the store (R16)
             return Unverified(tx.view)
     elif record.identity != tx.identity:
         return Unverified(tx.view)
@@ -179,6 +180,6 @@ def _is_requested_downgrade(record: ClusterRecord, new: ClusterRecord) -> bool:
 
 
 def _has_only_formats(tx: Transaction, formats: tuple[str, ...]) -> bool:
-    """True if no record has any other format."""
+    """True if every document of shared data has one of these formats."""
     collections = tx.state.collections.values()
     return all(format_ in formats for collection in collections for format_ in collection.counts)

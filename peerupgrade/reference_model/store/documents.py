@@ -2,9 +2,9 @@
 
 Theory of operation: a document consists of its format, a stamp and a payload that only the codec
 understands. A write names its writer and the acting version under which it was made (`Origin`). It
-is refused once either is outdated (R8). So after every member has confirmed an acting version, no
-document in an older format can appear any more, not even from a delayed write. Conversions rely on
-that.
+is refused once either is outdated (R8), so the origin works as a fencing token. After every member
+has confirmed an acting version, no document in an older format can appear any more, not even from a
+delayed write. Conversions rely on that.
 
 A write is not refused because the store is unverified. Lost writes are always the latest ones, so
 the remaining state existed at some time, and the write is checked against it. Before anything else
@@ -50,7 +50,10 @@ _STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
 
 
 def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
-    """Refuse a writer that is no longer a member, or whose acting version is outdated (R8)."""
+    """Return the refusal for a writer whose membership or acting version is outdated (R8).
+
+    The result is None if the write may proceed.
+    """
     record, is_partition = tx.state.record, tx.state.writers is not None
     if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38
         return Stale("fence")
@@ -83,7 +86,7 @@ def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) 
 
 
 def write(tx: Transaction, request: Write) -> Reply:
-    """Change documents, all or none."""
+    """Write or delete documents of one collection, all or none."""
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
@@ -132,16 +135,16 @@ def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) 
 def fetch(tx: Transaction, request: Fetch) -> Fetched:
     """Read documents by key."""
     collection = tx.state.collections.get(request.collection, CollectionState())
-    found = [collection.documents.get(key) for key in request.keys]
+    documents = [collection.documents.get(key) for key in request.keys]
     expired = tuple(
-        at for at, document in enumerate(found) if document and is_expired(tx, document)
+        at for at, document in enumerate(documents) if document and is_expired(tx, document)
     )
-    there = (None if at in expired else document for at, document in enumerate(found))
+    there = (None if at in expired else document for at, document in enumerate(documents))
     return Fetched(tuple(there), expired)
 
 
 def scan(tx: Transaction, request: Scan) -> Scanned:
-    """Read some documents."""
+    """Read the next documents of a collection from a cursor."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     cursor, page = read_page(collection, request.cursor, request.count)
     return Scanned(

@@ -23,13 +23,16 @@ from peerupgrade.reference_model.store.state import KnownWriter, Transaction
 
 
 def read_member(tx: Transaction, request: ReadMember) -> MemberRead:
-    """Read what a fence needs to know about a member."""
+    """Read the cluster record and a member's registration, for passing on to a partition."""
     state = tx.state
     return MemberRead(state.incarnation_of(request.id), state.members_revision, tx.view)
 
 
 def fence(tx: Transaction, request: Fence) -> Reply:
-    """Renew the fence of a partition."""
+    """Update a partition's copy of the cluster record and of one writer's membership.
+
+    That copy is the "fence" by which the partition refuses outdated writes.
+    """
     state, known, record = tx.state, tx.state.record, request.record
     if request.identity != tx.identity:  # mutant: R38 failover
         return Unverified(tx.view)
@@ -39,7 +42,7 @@ def fence(tx: Transaction, request: Fence) -> Reply:
     if known is None or _order(known) < _order(record):  # mutant: R38 late record
         known = state.record = replace(record, identity=tx.identity)
         state.writers = {  # mutant: R38 missed exclusion
-            name: one for name, one in state.writers.items() if one.as_of >= known.exclusion
+            name: entry for name, entry in state.writers.items() if entry.as_of >= known.exclusion
         }
     if not request.writer:
         return Done(tx.view)

@@ -18,11 +18,11 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def save_hook(tx: Transaction, request: SaveHook) -> Reply:
-    """Save the progress that a master reports."""
+    """Save the progress of a hook, unless the master was replaced or the hook is not due."""
     state, record = tx.state, tx.state.record
     if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
         return Fenced(tx.view)
-    if record.identity != tx.identity:  # R16
+    if record.identity != tx.identity:  # the store may have lost writes (R16)
         return Unverified(tx.view)
     saved = HookState(
         request.phase,

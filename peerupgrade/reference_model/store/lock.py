@@ -1,4 +1,4 @@
-"""The lock on one server."""
+"""The master's lock on one server, in memory: one instance of Redlock."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def execute_lock(
     store: StoreState | None = None,
     identity: str = "",
 ) -> tuple[LockReply, list[Broadcast]]:
-    """Carry out a request to a lock server.
+    """Acquire, extend or release the master's lock on one in-memory server.
 
     Args:
-        lock: changed in place.
-        request: what to do.
-        now_ms: the server's clock.
-        store: its state, if the server is also the store.
-        identity: of its process in that case.
+        lock: The state of the lock, which is changed in place.
+        request: The request to carry out.
+        now_ms: The time on the server's clock.
+        store: The state of the store, if this server is also the store.
+        identity: Identifies the server process in that case.
     """
     held = bool(lock.token) and now_ms < lock.until_ms
     match request:

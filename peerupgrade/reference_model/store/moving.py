@@ -2,7 +2,7 @@
 
 Theory of operation: a copy is ignored if the partition knows the key already. So it may arrive
 twice, late, or after newer writes, and several nodes can move the same documents. That requires
-that a partition forgets no key before the move is over; see `data`.
+that a partition forgets no key before the move is over; see `documents`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from peerupgrade.reference_model.store.state import DELETED, CollectionState, Tr
 def import_documents(tx: Transaction, request: Import) -> Reply:
     """Copy documents to their new partition."""
     record = tx.state.record
-    if record is None or record.identity != tx.identity:  # R38
+    if record is None or record.identity != tx.identity:  # it may have lost writes (R38)
         return Stale("fence")
     if not tx.receives_documents or tx.layout != request.layout:  # mutant: R39 ended
         return Stale("layout")

@@ -16,12 +16,16 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def attach(tx: Transaction, request: Attach) -> Reply:
-    """Compare the store with the persisted state of a node."""
+    """Restore a store that may have lost writes from the state that a node has on disk.
+
+    The node is registered again, and the store waits for the other members before it is trusted.
+    """
     state, record, persisted = tx.state, tx.state.record, request.persisted_record
     known = state.members.get(request.member.id)
     restores = persisted is not None and (record is None or _is_unformed(record, persisted))
     cluster = persisted if restores else record
-    if cluster is not None and not are_compatible(request.scheme, cluster.scheme):  # R35
+    # It orders versions differently (R35).
+    if cluster is not None and not are_compatible(request.scheme, cluster.scheme):
         return Refused(Rule.OTHER_SCHEME, tx.view)
     if cluster is not None:
         joining = request.member
@@ -56,7 +60,10 @@ def attach(tx: Transaction, request: Attach) -> Reply:
 def _would_leave_members_behind(
     tx: Transaction, record: ClusterRecord, persisted: ClusterRecord
 ) -> bool:
-    """True if a member lacks the persisted acting version or level, but not the current one."""
+    """True if restoring a node's saved record would lock out a member that fits the current one.
+
+    Such a member lacks the saved acting version or protocol level.
+    """
     acting, members = persisted.acting, tx.state.members.values()
     # mutant: R36f
     if any(record.level <= member.highest_level < persisted.level for member in members):
@@ -87,7 +94,7 @@ def _attach_refusal(tx: Transaction, member: Member, known: Member | None) -> Re
 
 
 def _is_excluded(member: Member, tombstone: Tombstone) -> bool:
-    """True for the process that was excluded, but not for a later start of the node."""
+    """True if this is the very process that was excluded, and not a later start of the node."""
     operates = member.operating is not None and member.incarnation <= tombstone.incarnation
     return operates or member.token == tombstone.token
 
@@ -130,7 +137,7 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
 
 
 def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) -> None:
-    """Begin the quarantine of this server process, once."""
+    """Mark the store as unverified, unless that was done on this server process already."""
     if tx.state.unverified_identity != tx.identity or record.identity == tx.identity:
         tx.begin_quarantine(request.quarantine_ms)
         tx.add_history(
@@ -139,7 +146,7 @@ def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) ->
 
 
 def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> None:
-    """Merge the persisted record without lowering anything (R17)."""
+    """Merge a node's saved cluster record into the store's, without lowering anything (R17)."""
     record = tx.state.record
     assert record is not None
     if not is_ahead(persisted, record) and persisted.epoch <= record.epoch:  # mutant: R17

@@ -19,7 +19,7 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
-    """Grant slots, unless too many members would be down."""
+    """Grant permission to take members down, unless too many would be down then."""
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted
@@ -49,7 +49,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
 
 
 def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
-    """End slots once their members are up."""
+    """Take back the permission to take members down, once they are up again."""
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted

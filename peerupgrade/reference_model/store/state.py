@@ -37,7 +37,7 @@ _NUMBER_GAP = 1000
 
 @dataclass(slots=True)
 class LockState:
-    """The lock on one server, and the highest epoch that it knows."""
+    """The master's lock on one server, and the highest epoch that this server knows."""
 
     token: str = ""
     until_ms: int = 0
@@ -48,12 +48,12 @@ class Checkpoint(Struct, frozen=True):
     """Progress of the conversion of one collection.
 
     Attributes:
-        raised_revision: the raise that it belongs to.
-        identity: of the server process, because cursors are valid only there.
-        cursor: where the next share begins.
-        older: whether the current pass has found a document in an older format.
-        converter: the node that takes the shares, and its incarnation.
-        until_ms: no other node gets a share before.
+        raised_revision: The revision of the raise that the conversion belongs to.
+        identity: The server process, because cursors are valid only there.
+        cursor: Where the next batch begins.
+        older: Whether the current pass has found a document in an older format.
+        converter, incarnation: The node that takes the batches, and its registration.
+        until_ms: Until this time, no other node gets a batch.
     """
 
     raised_revision: int
@@ -82,7 +82,7 @@ DELETED = StoredDocument("-", 0, b"", expires_at_ms=1)
 
 @dataclass(slots=True)
 class CollectionState:
-    """The state of one collection."""
+    """One collection in the in-memory store: its documents, counters and conversion progress."""
 
     documents: dict[str, StoredDocument] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)  # format -> number of documents
@@ -105,7 +105,7 @@ class CollectionState:
         )
 
     def count(self, format_: str, by: int) -> None:
-        """Change the counter of a format."""
+        """Add `by` to the number of documents in a format."""
         if format_ == DELETED.format:
             return
         number = self.counts.get(format_, 0) + by
@@ -114,13 +114,13 @@ class CollectionState:
             del self.counts[format_]
 
     def store(self, key: str, document: StoredDocument) -> None:
-        """Write a document, whatever the format of its predecessor."""
+        """Write a document in place of any earlier one, and update the counters of formats."""
         self.drop(key)
         self.documents[key] = document
         self.count(document.format, 1)
 
     def drop(self, key: str) -> StoredDocument | None:
-        """Delete a document, including its counter and its failure."""
+        """Delete and return a document, and update the counters and the list of failures."""
         self.parked.pop(key, None)
         document = self.documents.pop(key, None)
         if document is not None:
@@ -128,7 +128,7 @@ class CollectionState:
         return document
 
     def view(self) -> CollectionView:
-        """Return the collection without its documents."""
+        """Return the collection's counters and failures, without its documents."""
         at = self.checkpoint
         return CollectionView(
             counts=dict(self.counts),
@@ -141,11 +141,11 @@ class CollectionState:
 
 
 class KnownWriter(Struct, frozen=True):
-    """What a partition knows about a member.
+    """What a partition of the shared data knows about a member that writes to it.
 
     Attributes:
-        incarnation: the one that may write; 0: none.
-        as_of: verification of the cluster's store, and revision of its members, when it was read.
+        incarnation: The registration of the member that may write; 0 if none may.
+        as_of: The era of the cluster's store and the revision of its members when this was read.
     """
 
     incarnation: int
@@ -154,10 +154,11 @@ class KnownWriter(Struct, frozen=True):
 
 @dataclass(slots=True)
 class StoreState:
-    """The state of one cluster.
+    """Everything that the in-memory store holds about one cluster.
 
     Attributes:
-        writers: only in a partition of the shared data, instead of members; see `fence`.
+        writers: The members that may write. It is set only in a partition of the shared data, which
+            has no `members`; see `fence`.
     """
 
     record: ClusterRecord | None = None
@@ -170,7 +171,8 @@ class StoreState:
     quarantine_until_ms: int = 0
     unverified_since_ms: int = 0
     history: list[Mapping[str, str]] = field(default_factory=list)
-    notes: dict[str, dict[str, str]] = field(default_factory=dict)  # of masters, by book
+    # The notifications sent, by receiver.
+    notes: dict[str, dict[str, str]] = field(default_factory=dict)
     lock: LockState = field(default_factory=LockState)
     slots: dict[str, Slot] = field(default_factory=dict)
     collections: dict[str, CollectionState] = field(default_factory=dict)
@@ -179,7 +181,7 @@ class StoreState:
     refused_commit: RefusedCommit | None = None
 
     def incarnation_of(self, node_id: str) -> int:
-        """Return the incarnation of a node that may write; 0: none."""
+        """Return the number of the registration under which a node may write; 0 if it may not."""
         if self.writers is not None:
             writer = self.writers.get(node_id)
             return writer.incarnation if writer is not None else 0
@@ -204,7 +206,7 @@ class StoreState:
 
 @dataclass(slots=True)
 class Transaction:
-    """One transaction: the state, the time, and the messages to broadcast."""
+    """One transaction on the in-memory store: its state, the time, and what to broadcast."""
 
     state: StoreState
     now_ms: int
@@ -213,7 +215,7 @@ class Transaction:
 
     @property
     def view(self) -> View:
-        """The current record."""
+        """The current cluster record and the server's identity, as most replies contain them."""
         record, state = self.state.record, self.state
         unverified = record is not None and record.identity != self.identity
         verification = (
@@ -225,7 +227,7 @@ class Transaction:
 
     @property
     def layout(self) -> int:
-        """Number of the layout to which documents may be written; odd: to none (R39)."""
+        """The number of the layout of partitions that accepts writes; odd while none does (R39)."""
         return self.state.record.layout if self.state.record is not None else 0
 
     @property
@@ -235,7 +237,10 @@ class Transaction:
         return self.state.writers is not None and record is not None and record.is_moving
 
     def is_fenced(self, epoch: int, token: str) -> bool:
-        """True if a newer mastership than the caller's has begun (R1)."""
+        """True if the caller is no longer master, because a newer one has begun (R1).
+
+        The epoch and the token work as a fencing token.
+        """
         record = self.state.record
         if self.state.writers is not None:  # a partition does not know the tokens of masters
             return record is None or epoch < record.epoch
@@ -243,17 +248,17 @@ class Transaction:
         return record is None or epoch != record.epoch or token != self.state.master_token
 
     def untrusted_reply(self, request: TakeSlot | ReturnSlot | Exclude) -> Reply | None:
-        """Return the refusal if the store is unverified or a superseded master asks."""
+        """Return a refusal if the store may have lost writes, or a replaced master is asking."""
         record = self.state.record
         if record is None or record.identity != self.identity:  # mutant: R16f
-            return Unverified(self.view)  # R16
+            return Unverified(self.view)  # the store may have lost writes (R16)
         if request.token and self.is_fenced(request.epoch, request.token):  # mutant: R1t
             return Fenced(self.view)
         return None
 
     @property
     def is_quarantined(self) -> bool:
-        """True until the quarantine of this server process has ended."""
+        """True while members still get time to restore a store that may have lost writes."""
         began = self.state.unverified_identity == self.identity
         return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
 
@@ -289,13 +294,16 @@ class Transaction:
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 
     def health_since_ms(self, known: Member, health: Health | None) -> int:
-        """Return since when a member's health has had its state; the message does not matter."""
+        """Return since when a member has had this state of health, ignoring changed notes."""
         before, now = known.health, health
         same = (before and before.state) == (now and now.state)
         return known.health_since_ms if same else self.now_ms
 
     def put_member(self, member: Member) -> None:
-        """Write a member and notify the master. Its slot documents that it was down (R29)."""
+        """Write a member and notify the master.
+
+        If the member went down or restarted while it had a slot, the slot notes that (R29).
+        """
         known = self.state.members.get(member.id)
         self.state.members[member.id] = member
         slot = self.state.slots.get(member.id)
@@ -305,7 +313,7 @@ class Transaction:
         self._member_changed(member.id, member)
 
     def replace_member(self, known: Member | None, member: Member) -> None:
-        """Write a member, and notify the process that was registered in its place."""
+        """Write a member, and notify an earlier process that was registered under its name."""
         self.put_member(member)
         if known is not None and known.token != member.token:
             self.broadcasts.append(MemberReplaced(known.id, known.incarnation))
@@ -325,7 +333,7 @@ class Transaction:
         self.broadcasts.append(MemberChanged(node_id, member, self.state.members_revision))
 
     def skip_forgotten_numbers(self, known: int, record: ClusterRecord) -> int:
-        """Return a number above all that the store may have assigned and then lost (R30).
+        """Return an epoch or incarnation above all that the store may have forgotten (R30).
 
         The store's clock provides one number for each millisecond of the cluster's life. If the
         clock was set back, a fixed gap is added instead.
@@ -334,15 +342,20 @@ class Transaction:
         return age_ms if age_ms > known else known + _NUMBER_GAP
 
     def keep_scheme(self, scheme: str) -> None:
-        """Keep the latest version list (R35)."""
+        """Store a node's version scheme in the cluster record if its list reaches further (R35)."""
         record = self.state.record
         if record is not None:
             self.state.record = replace(record, scheme=latest_scheme(record.scheme, scheme))
 
     def begin_quarantine(self, quarantine_ms: int) -> None:
-        """Stop admissions and raises until a master has verified the store (R16)."""
+        """Mark the store as unverified, and give the members time to restore their state.
+
+        No node is admitted and no version rises until a master has verified the store (R16).
+        """
         state = self.state
         assert state.record is not None
+        # The store may have forgotten epochs and incarnations, and must not assign them again
+        # (R30).
         epoch = self.skip_forgotten_numbers(state.record.epoch, state.record)  # mutant: R30
         # mutant: R30b
         state.incarnations = self.skip_forgotten_numbers(state.incarnations, state.record)
