@@ -16,7 +16,8 @@ from typing import Any
 
 from docstring_parser import Docstring, DocstringMeta, DocstringStyle, parse
 
-from peerupgrade.api.declare import Endpoint, Scope, Stream
+from peerupgrade.api.declare import Endpoint, Stream
+from peerupgrade.api.tokens import Scope
 from peerupgrade.guide import heading_id
 
 # Module -> the names that its users import, in the order of the page.

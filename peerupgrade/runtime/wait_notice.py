@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 
+from peerupgrade.core.explain.waiting import waiting_text
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.refusals import VERSION_RULES
@@ -42,8 +43,6 @@ class WaitNotice:
         elif self._due_s is None:
             self._due_s = now_s + PATIENCE_S
         elif now_s >= self._due_s:
-            from peerupgrade.core.explain.waiting import waiting_text  # most nodes never wait
-
             text = waiting_text(self._core, now_s, self._cluster)
             is_new = text not in ("", self._told)
             self._due_s = now_s + (_REPEAT_S if is_new else PATIENCE_S)

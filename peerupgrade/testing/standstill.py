@@ -109,7 +109,7 @@ class Standstill:
 
 def _progress(state: StoreState) -> object:
     """Return what changes with every step of an upgrade and every write, but not with a lease."""
-    stamps = [(one.last_stamp, len(one.records)) for one in state.collections.values()]
+    stamps = [(one.last_stamp, len(one.documents)) for one in state.collections.values()]
     steps = [(one.checkpoint, one.done, one.finished) for one in state.steps.values()]
     return state.record, state.members_revision, stamps, steps
 

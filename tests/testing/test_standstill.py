@@ -51,8 +51,16 @@ async def waits_beside_a_routine(cluster):
     running.cancel()
 
 
+async def waits_after_a_write(cluster):
+    notes = cluster.nodes["a"].collection("notes")
+    notes.format("1.0")
+    await notes.put("monday", "rain")
+    await cluster.nodes["a"].wait_settled("2.0")
+
+
 @pytest.mark.parametrize(
-    "test", [waits_for_the_raise, waits_for_an_event, polls, waits_beside_a_routine]
+    "test",
+    [waits_for_the_raise, waits_for_an_event, polls, waits_beside_a_routine, waits_after_a_write],
 )
 def test_a_wait_in_vain_fails_with_the_blockers_and_its_place(test):
     with pytest.raises(StandstillError, match=r"b has 1\.0 installed.*install 2\.0 on b") as caught:
