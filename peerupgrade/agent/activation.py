@@ -1,9 +1,10 @@
-"""Becomes a program that gets listening sockets as systemd passes them.
+"""Starts a program with listening sockets, passed as in systemd's socket activation.
 
     python activation.py SOCKETS DESCRIPTORS PROGRAM ...
 
-Only the process itself knows its id for LISTEN_PID, and only here is every number from 3 on free.
-DESCRIPTORS are separated by commas, the sockets first.
+This script runs in the program's process and then replaces itself by the program. Only there is the
+process id for LISTEN_PID known, and only there is every descriptor from 3 on free. SOCKETS is the
+number of sockets. DESCRIPTORS are separated by commas, the sockets first.
 """
 
 import errno
@@ -15,8 +16,9 @@ FIRST = 3  # file descriptor of the first socket
 
 
 def main(count: str, descriptors: str, *argv: str) -> None:
-    """Move the descriptors to the numbers from 3 on, and run the program."""
+    """Renumber the inherited file descriptors from 3 on, then `exec` the program."""
     given = [int(number) for number in descriptors.split(",")]
+    # Copy them out of the way first, or one could overwrite another that is still needed.
     above = [fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, FIRST + len(given)) for fd in given]
     for fd in given:
         os.close(fd)

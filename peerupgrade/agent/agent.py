@@ -1,9 +1,8 @@
 """Runs a node, its program and its probes until a signal or the cluster ends them.
 
-SIGTERM and SIGINT stop the agent in order. Another signal after two seconds, or a different one,
-stops it immediately. SIGHUP reads the settings and the installed version
-again; see `reload`. SIGUSR2 replaces the agent by the installed release of peerupgrade; see
-`handover`.
+SIGTERM and SIGINT stop the agent gracefully. Another signal after two seconds, or a different one,
+stops it immediately. SIGHUP reads the settings and the installed version again; see `reload`.
+SIGUSR2 replaces the agent by the installed release of peerupgrade; see `handover`.
 """
 
 from __future__ import annotations
@@ -79,15 +78,15 @@ _SAME_SIGNAL_S = 2.0
 
 
 def run_agent(options: Mapping[str, Any], file: str | None, *, check: bool = False) -> ExitCode:
-    """Run an agent until it ends.
+    """Run an agent until a signal or the cluster stops it, and return the exit code.
 
     Args:
-        options: settings given on the command line, by name.
-        file: path of the TOML file, as for `read_configuration`.
-        check: only check the settings.
+        options: The settings given on the command line, by name.
+        file: The path of the TOML file with settings, or None for the default file.
+        check: If true, only validate the settings, without starting a node.
 
     Raises:
-        PeerUpgradeError: why the agent could not start or continue.
+        PeerUpgradeError: The agent could not start or continue.
     """
     handover, manager = received_handover(), ServiceManager()
     if check:
@@ -142,16 +141,16 @@ def _read_agent(
 async def _read_at_start(read: ReadInstalled, directory: Path, lowest: str) -> tuple[str, str]:
     """Read the installed and the lowest supported version when the agent starts.
 
-    If an installation has left something unreadable, an agent must start all the same: only it can
-    bring the earlier version back.
+    If an interrupted installation has left them unreadable, the agent must start all the same,
+    because only it can reinstall the earlier version. It then reports that earlier version.
 
     Args:
-        read: reads the versions.
-        directory: the state of the node.
-        lowest: supported version, if they cannot be read.
+        read: The function that reads both versions.
+        directory: The state directory of the node.
+        lowest: The lowest supported version to report after an interrupted installation.
 
     Raises:
-        PeerUpgradeError: they cannot be read.
+        PeerUpgradeError: The versions cannot be read, and no installation was interrupted.
     """
     try:
         return await read()
@@ -173,22 +172,23 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
 
 
 class Agent:
-    """A node with the program, probes and steps from the settings.
+    """A node together with the program, health probes and upgrade steps of its settings.
 
     Args:
-        settings: settings of the node.
-        own: settings of the agent.
-        read_versions: reads the installed and the lowest supported version; called on every SIGHUP.
-        turn_steps: steps of a node upgrade, by name.
-        handover: from the previous agent of this process.
-        manager: that has started this process.
-        reload: reads the settings again.
+        settings: The settings that every node has.
+        own: The settings that only agents have.
+        read_versions: Reads the installed and the lowest supported version; called on every SIGHUP.
+        turn_steps: The steps of a node's upgrade, by name.
+        handover: The state passed on by the agent that ran in this process before, if any.
+        manager: The service manager (systemd) that has started this process.
+        reload: Reads the settings again on SIGHUP.
 
     Attributes:
-        has_started: whether the node and its program are looked after.
+        has_started: Whether the start has succeeded, so that this agent is now responsible for the
+            node and its program.
 
     Raises:
-        ConfigError: the settings contradict each other.
+        ConfigError: The settings contradict each other.
     """
 
     def __init__(
@@ -230,7 +230,7 @@ class Agent:
         self._signalled = asyncio.Event()
         self._first_signal: tuple[signal.Signals, float] | None = None  # with its time
         self._is_replaced = self._next_releases_stops = False
-        self._early_signals = set[signal.Signals]()  # that came before the node had started
+        self._early_signals = set[signal.Signals]()  # received before the node had started
         self._reading = asyncio.Lock()
         self._reloads: set[asyncio.Task[None]] = set()
         self._node: AgentNode
@@ -239,7 +239,7 @@ class Agent:
         """Check whether an agent could start with the settings, or replace the running one.
 
         Raises:
-            PeerUpgradeError: it could not.
+            PeerUpgradeError: An agent with these settings would fail.
         """
         settings, earlier = self.settings, self._handover
         if earlier.node and earlier.node != _identity(settings):
@@ -259,10 +259,10 @@ class Agent:
         return missing_programs(self._own, brought, self.settings.installed)
 
     async def _build(self, settings: Settings) -> AgentNode:
-        """Build everything that the settings describe. The check and every start do it alike.
+        """Check the connections and build the node, the same way for `--check` and for a start.
 
         Raises:
-            ConfigError: something cannot be used.
+            ConfigError: A setting cannot be used.
         """
         held = self._handover.held
         if not held and is_in_use(state_directory(settings)):  # checked beside a running agent
@@ -274,7 +274,7 @@ class Agent:
         """Run until a signal or the cluster ends the agent.
 
         Raises:
-            PeerUpgradeError: why the node could not start or continue.
+            PeerUpgradeError: The node could not start or continue.
         """
         self._catch_signals()
         async with AsyncExitStack() as stack:
@@ -319,7 +319,10 @@ class Agent:
             await self._node.stop()
 
     def _report_to_service_manager(self, stack: AsyncExitStack) -> None:
-        """Report that the agent answers commands; the node may operate only later."""
+        """Tell systemd that the agent is ready, and keep its status line and watchdog current.
+
+        "Ready" means that the agent answers commands. Its node may be admitted only later.
+        """
         manager, node = self._service_manager, self._node
         shown = ""
 
@@ -337,7 +340,10 @@ class Agent:
         stack.callback(alive.cancel)
 
     async def _with_installed(self) -> Settings:
-        """Read the installed version after ending the steps that an earlier agent left running."""
+        """End the steps that an earlier agent left running, then read the installed version.
+
+        The result is a copy of the settings with that version.
+        """
         directory = state_directory(self.settings)
         if not self.settings.ephemeral:
             with closing(FileDisk(directory)):  # fails while another agent runs
@@ -350,7 +356,7 @@ class Agent:
         return replace(self.settings, installed=installed, lowest_supported=lowest)
 
     def _compose(self, settings: Settings) -> AgentNode:
-        """Make the node and register all callbacks."""
+        """Create the node, and register the program, steps and probes as its callbacks."""
         continues = self._program is not None and self._program.is_adopted
         node = AgentNode(settings, continues=continues, read_store=self._reload.read_store)
         own = self._own
@@ -392,7 +398,10 @@ class Agent:
         return node
 
     async def _check_running(self, read_running: Callable[[], Awaitable[str]]) -> None:
-        """Check that the program runs the installed version (R33)."""
+        """Raise `ConfigError` unless the program runs the installed version.
+
+        Otherwise the cluster could rise to a release that was installed but never started (R33).
+        """
         installed, running = self._node.status().installed, await read_running()
         if self._node.scheme.parse(running) != installed:
             raise ConfigError(
@@ -401,10 +410,10 @@ class Agent:
             )
 
     async def _until_end(self) -> None:
-        """Wait for a signal or the end of the node.
+        """Wait for a stop signal, or until the node ends by itself.
 
         Raises:
-            PeerUpgradeError: why the node ended.
+            PeerUpgradeError: The node has ended for this reason.
         """
         running = asyncio.create_task(self._run_node())
         signalled = asyncio.create_task(self._signalled.wait())
@@ -416,7 +425,7 @@ class Agent:
         if isinstance(outcome, BaseException) and not isinstance(outcome, asyncio.CancelledError):
             raise outcome
         for task in supervising:
-            if task.done():  # an internal error: nobody would look after the program
+            if task.done():  # an internal error, after which nothing would supervise the program
                 task.result()
 
     async def _run_node(self) -> None:
@@ -428,12 +437,12 @@ class Agent:
     def _catch_signals(self) -> None:
         for number in signals.STOPS:
             signals.catch_signal(number, partial(self._stop, number))
-        for number in signals.REQUESTS:  # they cannot be handled yet
+        for number in signals.REQUESTS:  # remembered until the node has started and can handle them
             signals.catch_signal(number, partial(self._early_signals.add, number))
         signals.release_signals()
 
     def _stop(self, number: signal.Signals) -> None:
-        """Stop in order on the first signal, immediately on the second.
+        """Stop gracefully on the first signal, and immediately on the second.
 
         Shells, npm and timeout(1) forward a signal that this process has also received directly, so
         the same signal within two seconds counts as one.
@@ -489,7 +498,10 @@ class Agent:
     # --- replacement ------------------------------------------------------------------------------
 
     async def _replace(self) -> None:
-        """Let the installed release continue, unless it does not accept the settings."""
+        """Begin replacing this agent by the installed release of peerupgrade (SIGUSR2).
+
+        Nothing is replaced if that release rejects the settings.
+        """
         async with self._reading:
             try:
                 handover = Handover(node=_identity(self.settings), held=self._held)
@@ -525,7 +537,7 @@ class Agent:
 
 
 def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnSteps) -> None:
-    """Register the commands that convert data, and the one that knows which versions fit."""
+    """Register `before_command`, `migration_command` and `lowest_supported_command`."""
     for phase in HookPhase:
         if command := getattr(own, phase.command):
             node.on_every_raise(phase, HookCommand(phase, command))
@@ -537,5 +549,5 @@ def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnS
 
 
 def _identity(settings: Settings) -> tuple[str, ...]:
-    """Return what the cluster knows a node by."""
+    """Return the cluster, name and state directory, which together identify a node."""
     return settings.cluster, settings.name, str(state_directory(settings).absolute())

@@ -1,4 +1,4 @@
-"""The node of an agent: it also follows the program that the agent runs."""
+"""The node inside an agent, which also tracks the state of the agent's program."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ from peerupgrade.runtime.receivers import Notifying
 from peerupgrade.settings import Settings
 
 ReadLabels = Callable[[], Awaitable[Mapping[str, str]]]
-_LABELS_S = 30.0  # between two looks at labels whose values change
-_RELEASE_S = 0.1  # for the release of the lock, whose reply nobody waits for
+_LABELS_S = 30.0  # between two runs of the label commands
+_RELEASE_S = 0.1  # time for the master's lock to be released; the reply is not awaited
 
 
 class AgentNode(Node):
-    """A node beside a program.
+    """The node inside an agent, which represents a program that runs as another process.
 
     Args:
-        settings: of the node.
-        continues: as in `NodeConfig`.
-        read_store: reads the URL of the store again, in case its password has changed.
-        connect: as for `Node`.
+        settings: The settings of the node.
+        continues: Whether the program is already running, because an earlier agent started it.
+        read_store: Reads the URL of the store again, in case its password has changed.
+        connect: Opens the node's connections. Tests replace it.
     """
 
     def __init__(
@@ -66,28 +66,26 @@ class AgentNode(Node):
         self._read: Mapping[str, str] = {}  # labels with the values that were read last
 
     def supervise(self, supervision: Supervision) -> None:
-        """Announce that the agent runs the program, and reports its state by `program_changed`."""
+        """Declare that the agent runs the program and will call `program_changed` for it."""
         self._internals.role.supervision = supervision
 
     def let_releases_take_over(self) -> None:
-        """Announce that a new release starts beside the one that serves."""
+        """Declare that an upgrade starts the new release while the old one still serves."""
         self._internals.role.takes_over = True
 
     def remember_switches(self) -> None:
-        """Announce that a switch must be repeated after a restart, until it has succeeded."""
+        """Repeat a switch of the acting version until it succeeds, even after an agent restart."""
         self._internals.role.has_lasting_switches = True
 
     def program_changed(self, state: ProgramState, how: str = "") -> None:
         """Report that the program was started, has exited, or was stopped on purpose.
 
-        Args:
-            state: its new state.
-            how: description of an exit.
+        After an exit, `how` describes it, for example "exited with status 1".
         """
         self._internals.feed(ProgramChanged(state, how))
 
     def notify(self, receivers: tuple[Notifying, ...]) -> None:
-        """Set who is told what operators should know."""
+        """Set the receivers of notifications, such as a webhook or a command."""
         self._internals.role.receivers = receivers
 
     def _start_tasks(self) -> None:
@@ -106,11 +104,11 @@ class AgentNode(Node):
         self._internals.read_installed_with(read)
 
     def on_every_raise(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Set the hook of a phase for every version that the cluster rises to."""
+        """Register a hook that runs before or after every rise of the acting version."""
         self._internals.application.hooks.register_command(phase, hook)
 
     def ask_lowest_supported_with(self, ask: Callable[[str], Awaitable[str]]) -> None:
-        """Set the function that returns the lowest version that any release supports."""
+        """Set the function that returns the lowest version that a given release supports."""
         self._internals.application.lowest_supported_by = ask
 
     def known_record(self) -> ClusterRecord | None:
@@ -118,25 +116,25 @@ class AgentNode(Node):
         return self._internals.membership.record
 
     def look_up_with(self, look_up: LookUp) -> None:
-        """Set the function that finds commands which cannot run in an upgrade."""
+        """Set the function that finds configured commands that could not run in an upgrade."""
         self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
-        """Set the function that reads labels whose values change."""
+        """Set the function that reads the labels whose values are printed by commands."""
         self._read_labels = read
 
     async def update_labels(self) -> None:
-        """Read the labels whose values change, and report them.
+        """Run the commands that print label values, and report changed labels to the cluster.
 
         Raises:
-            ConfigError: one cannot be read, or its value is too long or not valid text.
+            ConfigError: A label cannot be read, or its value is too long or not valid text.
         """
         assert self._read_labels is not None
-        found = await self._read_labels()
-        if found != self._read:
-            changed = replace(self.settings, labels={**self.settings.labels, **found})
+        labels = await self._read_labels()
+        if labels != self._read:
+            changed = replace(self.settings, labels={**self.settings.labels, **labels})
             self._internals.feed(DetailsChanged(labels=changed.shown_labels))
-            self._read = found
+            self._read = labels
 
     async def _keep_labels_current(self) -> None:
         """Keep the labels up to date, because plans and options of commands read them."""
@@ -146,14 +144,14 @@ class AgentNode(Node):
             await asyncio.sleep(_LABELS_S)
 
     def change_settings(self, settings: Settings, changed: Collection[str]) -> None:
-        """Apply changed settings to the running node, as far as it can.
+        """Apply changed tokens, labels and address to the running node; ignore other changes.
 
         Args:
-            settings: with the changes.
-            changed: their names.
+            settings: All settings, with their new values.
+            changed: The names of the settings that have changed.
 
         Raises:
-            ConfigError: the tokens cannot be read; they have not changed.
+            ConfigError: The new tokens cannot be read, so the old ones stay in force.
         """
         served = self._internals.served
         if TOKENS & set(changed) and served is not None:
@@ -168,7 +166,7 @@ class AgentNode(Node):
     def is_drained(self) -> bool:
         """True while an upgrade takes the node out of service, from the drain step on.
 
-        A drain step that reports a wait has not begun to do so.
+        A drain step that reports that it is waiting has not taken the node out of service yet.
         """
         progress = self._internals.membership.persisted_state.turn_progress
         if progress is None or progress.state is not TurnState.RUNNING:
@@ -191,10 +189,12 @@ class AgentNode(Node):
         await self._internals.wait_until(lambda: self.status().state is not NodeState.STARTING)
 
     async def disconnect(self) -> float:
-        """Hand mastership over, and disconnect without leaving the cluster or being away.
+        """Give up the role of master and disconnect, while remaining a serving cluster member.
+
+        This is for an agent that is about to be replaced while its program keeps running.
 
         Returns:
-            The end of the node's lease, by the node's clock; 0: it has none.
+            The time on the node's clock at which its lease ends, or 0 if it has no lease.
         """
         if await self.operations.resign():
             await asyncio.sleep(_RELEASE_S)
@@ -208,21 +208,22 @@ class AgentNode(Node):
 
 
 async def read_labels(settings: AgentSettings) -> dict[str, str]:
-    """Return the labels that the commands print now.
+    """Run the commands of `label_commands`, and return their output by label name.
 
     Raises:
-        ConfigError: a command failed, or printed nothing.
+        ProgramError: A command failed or printed nothing.
+        TimeLimitError: A command took longer than `step_timeout_s`.
     """
-    found = {}
+    labels = {}
     for name, command in settings.label_commands.items():
         setting, timeout_s = f"label_commands.{name}", settings.step_timeout_s
         value = await ask_program(setting, command, timeout_s=timeout_s, answer="the value")
-        found[name] = " ".join(value.split())
-    return found
+        labels[name] = " ".join(value.split())
+    return labels
 
 
 def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
-    """Extend the prepare step: first the node gets the labels that its commands print.
+    """Wrap the prepare step of an upgrade, so that it first refreshes the node's labels.
 
     The master takes no node down before all have prepared, so it knows the labels by then.
     """

@@ -21,11 +21,11 @@ from peerupgrade.wording.secrecy import masked
 
 OUTPUT_BYTES_MAX = bounded.MIB
 _TAIL_BYTES_MAX = 4096
-_ROOM = bytes(1 << 16)  # that the disk must have for the output of a program
+_ROOM = bytes(1 << 16)  # the temporary directory is used only if this much can be written there
 
 
 class CommandOutput:
-    """One output stream of a command.
+    """Captures stdout or stderr of a command in a temporary file of limited size.
 
     Attributes:
         file: The file to which the command writes.
@@ -39,7 +39,7 @@ class CommandOutput:
         self._taken_bytes = 0
 
     def close(self) -> None:
-        """Release the file."""
+        """Close the temporary file that captures the output."""
         self.file.close()
 
     @property
@@ -48,14 +48,14 @@ class CommandOutput:
         return self._dropped_bytes + os.fstat(self.file.fileno()).st_size
 
     def trim(self) -> None:
-        """Empty the file if it has outgrown the limit."""
+        """Empty the capture file if it exceeds the size limit, and keep its end in memory."""
         if self.size_bytes - self._dropped_bytes > OUTPUT_BYTES_MAX:
             self._before = bounded.file_end(self.file, OUTPUT_BYTES_MAX)
             self._dropped_bytes = self.size_bytes
             os.ftruncate(self.file.fileno(), 0)
 
     def take_new(self) -> bytes:
-        """Return the output since the last call. Beyond the limit, older lines are left out."""
+        """Return the output since the last call; if that exceeds the size limit, only its end."""
         size_bytes = self.size_bytes
         new_bytes, self._taken_bytes = size_bytes - self._taken_bytes, size_bytes
         data = self._end(size_bytes, min(max(new_bytes, 0), OUTPUT_BYTES_MAX))
@@ -66,7 +66,7 @@ class CommandOutput:
         return data
 
     def tail(self) -> str:
-        """Return the last lines, without secrets."""
+        """Return the last lines of the command's output, with secrets masked."""
         size_bytes = self.size_bytes
         text = decode(self._end(size_bytes, _TAIL_BYTES_MAX), "replace")
         if size_bytes > _TAIL_BYTES_MAX:  # the first word may be half a secret
@@ -81,10 +81,10 @@ class CommandOutput:
 
 
 def _output_file() -> IO[bytes]:
-    """Return a file for the output of a program.
+    """Return a temporary file that captures the output of a command.
 
-    It is in memory if the temporary directory is full or gone: a program that prints a line would
-    fail otherwise, and a healthy one would count as unhealthy.
+    The file is in memory if the temporary directory is full or gone. Otherwise a command would fail
+    as soon as it prints a line, and a healthy program would count as unhealthy.
     """
     with suppress(OSError), ExitStack() as stack:
         file = stack.enter_context(tempfile.TemporaryFile(buffering=0))

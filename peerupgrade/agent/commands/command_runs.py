@@ -1,9 +1,10 @@
 """Runs the commands of settings, without a shell.
 
-Theory of operation: a query (which version is installed?) changes nothing, but a step does. All
-processes that a step has started end with the step (R34), even if the agent dies while it runs:
-each running step has a file in the state directory, and the next agent ends the processes of these
-steps before it reads the installed version.
+Theory of operation: a query (which version is installed?) changes nothing, but a step of an upgrade
+does. A leftover installer could overwrite the files of a rollback, so all processes that a step has
+started end with the step (R34). This holds even if the agent dies meanwhile: each running step has
+a file in the state directory, and the next agent ends the processes of these steps before it reads
+the installed version.
 
     the step fails or times out      all its processes are killed
     it succeeds                      it is complete once the processes in its session have ended;
@@ -48,11 +49,11 @@ _SHOW_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """Result of a program.
+    """The result of a command that has finished.
 
     Attributes:
-        status: exit status; if negative, the signal that killed it.
-        output: end of its output on stdout and stderr.
+        status: The exit status, or the negated number of the signal that killed the command.
+        output: The end of its output on stdout and stderr.
     """
 
     status: int
@@ -60,14 +61,13 @@ class Ran:
 
     @property
     def summary(self) -> str:
-        """The end of its output as one line."""
+        """The end of the command's output, as one short line."""
         return " ".join(self.output.split())[-_SHOWN_CHARS_MAX:]
 
     def check(self, where: str) -> None:
-        """Check that it has succeeded; `where`: as for `split_command`.
+        """Raise `ProgramError`, quoting the output, if the command has failed.
 
-        Raises:
-            ConfigError: it has not.
+        `where` names the command in the message.
         """
         if self.status != 0:
             printed = and_printed(self.output) or " and printed nothing"
@@ -83,17 +83,20 @@ async def ask_program(
     variables: Mapping[str, str] | None = None,
     answer: str = "",
 ) -> str:
-    """Run a program that changes nothing, and return what it prints on stdout.
+    """Run a command that changes nothing, and return what it prints on stdout.
 
     Args:
-        setting: name of the setting, for the messages.
-        command: as for `split_command`.
-        timeout_s: time limit, after which it is killed with its descendants.
-        variables: added to the environment.
-        answer: what it must print, such as "the version"; "": nothing.
+        setting: The name of the setting that contains the command, for messages.
+        command: The command line, which runs without a shell.
+        timeout_s: The time after which the command is killed with its descendants.
+        variables: Additional environment variables.
+        answer: A description of the required output, such as "the version". If it is empty, the
+            command need not print anything.
 
     Raises:
-        ConfigError: it cannot be run, failed, timed out, or printed no answer or an endless one.
+        ProgramError: The command cannot be started, failed, or printed no answer or too much.
+        TimeLimitError: The command timed out.
+        ConfigError: The command line is invalid.
     """
     where, descendants = command_label(setting, command), Descendants(uuid4().hex)
     argv = split_command(where, command)
@@ -122,7 +125,7 @@ async def ask_program(
 
 
 class StepPrograms:
-    """Programs that change something on this machine."""
+    """Runs commands that change this machine, and ends the processes that they leave behind."""
 
     def __init__(self) -> None:
         self._directory: Path | None = None  # None: running steps are not recorded
@@ -132,7 +135,8 @@ class StepPrograms:
         """Record running steps in a directory, and end those that an earlier agent left running.
 
         Raises:
-            ConfigError: a process cannot be ended, or the directory cannot be used.
+            DiskError: The directory cannot be created.
+            StillRunningError: A leftover process cannot be ended.
         """
         try:
             directory.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240 - takes no time
@@ -151,18 +155,23 @@ class StepPrograms:
         leaves_program: bool = False,
         show: Callable[[str], Awaitable[None]] | None = None,
     ) -> Ran:
-        """Run a program and wait for its end.
+        """Run a command to its end, and return its exit status and output.
 
         Args:
-            setting: name of the setting, for the messages.
-            command: as for `split_command`.
-            timeout_s: time limit, after which it is killed with its descendants; None: no limit.
-            variables: added to the environment.
-            leaves_program: it may leave processes running on purpose.
-            show: gets the end of its output in intervals. If that raises, the program is killed.
+            setting: The name of the setting that contains the command, for messages.
+            command: The command line, which runs without a shell.
+            timeout_s: The time after which the command is killed with its descendants, or None for
+                no limit.
+            variables: Additional environment variables.
+            leaves_program: Whether the command may leave processes running on purpose.
+            show: Is called regularly with the end of the output. If it raises an exception, the
+                command is killed.
 
         Raises:
-            ConfigError: it cannot be run, timed out, or processes of an earlier step still run.
+            ProgramError: The command cannot be started, or leftover processes cannot be ended.
+            TimeLimitError: The command timed out.
+            DiskError: The running command cannot be noted in the state directory.
+            ConfigError: The command line is invalid.
         """
         where, descendants = command_label(setting, command), Descendants(uuid4().hex)
         argv = split_command(where, command)
@@ -183,7 +192,9 @@ class StepPrograms:
                 )
                 status = await (ending if show is None else _shown(ending, output, show))
             left = [
-                one.pid for one in await descendants.alive() if _writes_to(one.pid, output.file)
+                child.pid
+                for child in await descendants.alive()
+                if _writes_to(child.pid, output.file)
             ]
             if left:
                 log.warning(
@@ -195,22 +206,23 @@ class StepPrograms:
 
     @contextmanager
     def _recorded(self, where: str, name: str) -> Iterator[Callable[[str], object]]:
-        """Record the step in a file while it runs.
+        """Keep a file for a running step, so that the next agent can end it after a crash.
 
         Yields:
-            Writes a session to the file: the next agent then ends only its processes.
+            A function that writes a session id to the file. The next agent then ends only the
+            processes of that session.
         """
         if self._directory is None:
             yield lambda _session: None
             return
-        record = self._directory / name
+        marker = self._directory / name
 
         def write(session: str) -> None:
             try:
-                record.write_text(session)
+                marker.write_text(session)
             except OSError as error:
                 raise DiskError(
-                    f"{where} cannot run, because {record.parent} cannot be written"
+                    f"{where} cannot run, because {marker.parent} cannot be written"
                     f" ({error.strerror})",
                     hint=WRITABLE_HINT,
                 ) from error
@@ -221,25 +233,25 @@ class StepPrograms:
         try:
             yield write
         except StillRunningError:
-            ended = False  # the next step ends them
+            ended = False  # the file stays, so that the next step ends these processes
             raise
         finally:
             self._running.discard(name)
             if ended:
-                record.unlink(missing_ok=True)
+                marker.unlink(missing_ok=True)
 
     async def until_idle(self) -> None:
-        """Wait until no step runs."""
+        """Wait until none of the commands started by `run` is still running."""
         while self._running:  # noqa: ASYNC110 - rare, and steps take long
             await asyncio.sleep(_IDLE_POLL_S)
 
     async def _end_earlier(self) -> None:
-        """End the processes of earlier steps, so that no step starts while they run (R34)."""
-        for record in () if self._directory is None else tuple(self._directory.iterdir()):
-            if record.name not in self._running:
-                session = bounded.file_text(record)
-                await Descendants(record.name).end(session=int(session) if session else None)
-                record.unlink(missing_ok=True)
+        """End the processes left by earlier steps, which could disturb the next step (R34)."""
+        for marker in () if self._directory is None else tuple(self._directory.iterdir()):
+            if marker.name not in self._running:
+                session = bounded.file_text(marker)
+                await Descendants(marker.name).end(session=int(session) if session else None)
+                marker.unlink(missing_ok=True)
 
 
 STEP_PROGRAMS = StepPrograms()
@@ -265,7 +277,7 @@ async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
 async def _shown(
     status: Awaitable[int], output: CommandOutput, show: Callable[[str], Awaitable[None]]
 ) -> int:
-    """Wait for the exit status of a command, and show its output meanwhile."""
+    """Wait for a command's exit status, and regularly pass its latest output to `show`."""
     ending = asyncio.ensure_future(status)
     try:
         while not (await asyncio.wait((ending,), timeout=_SHOW_S))[0]:
@@ -277,7 +289,7 @@ async def _shown(
 
 
 async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:
-    """Wait for the exit status, unless the command prints too much for an answer."""
+    """Wait for a command's exit status; raise `ProgramError` if its answer grows too large."""
     if answer is None:
         return await process.wait()
     while True:
@@ -302,7 +314,10 @@ async def _until_end(
     waits: bool = False,
     answer: CommandOutput | None = None,
 ) -> int:
-    """Wait for the exit status. If it is not 0, all descendants are ended."""
+    """Return a command's exit status; if it fails or times out, kill all its descendants.
+
+    With `waits`, a successful command counts as finished only when its whole session has ended.
+    """
     try:
         async with asyncio.timeout(timeout_s) as limit:
             status = await _exit_status(where, process, answer)
@@ -351,7 +366,7 @@ async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
 
 
 def _writes_to(pid: int, file: IO[bytes]) -> bool:
-    """Check whether stdout or stderr of a process is a file; False where there is no /proc."""
+    """Check whether a process has `file` as its stdout or stderr; False without /proc."""
     for fd in (1, 2):
         with suppress(OSError):
             if os.path.samestat(os.fstat(file.fileno()), Path(f"/proc/{pid}/fd/{fd}").stat()):

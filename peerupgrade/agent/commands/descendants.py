@@ -1,4 +1,4 @@
-"""Finds and ends all processes that a program has started (R34).
+"""Finds and ends all processes that a program has started, so that none outlives it (R34).
 
 Theory of operation: a process may leave its process group and session, and may lose its parent. It
 is still found by any of three marks:
@@ -29,17 +29,17 @@ from peerupgrade.runtime.waiters import finishes_within
 VARIABLE = "PEERUPGRADE_STARTED_AS"
 _CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"))
 _POLL_S = (0.01, 0.2)
-_KILL_S = 5.0  # after that, the process hangs in a system call
+_KILL_S = 5.0  # a process that survives SIGKILL for this long hangs in a system call
 _SHOWN = 5
 _REAP_S = 5.0
 
 
 class Descendants:
-    """A program and its descendants.
+    """Finds and ends a program together with all processes that it has started.
 
     Args:
-        name: name of the run, unique on the machine. With the same name, another agent finds the
-            same processes.
+        name: A name for this run of the program that is unique on the machine. With the same name,
+            a later agent finds the same processes.
     """
 
     def __init__(self, name: str) -> None:
@@ -49,7 +49,7 @@ class Descendants:
 
     @property
     def variables(self) -> Mapping[str, str]:
-        """Variables for the environment of the program."""
+        """The environment variables that mark the program, and that its descendants inherit."""
         return {VARIABLE: self.name}
 
     def joining(self) -> Callable[[], None]:
@@ -74,18 +74,21 @@ class Descendants:
 
     async def alive(self, session: int | None = None) -> list[psutil.Process]:
         """Return the running processes, optionally only those of one session."""
-        found = await asyncio.to_thread(self._alive)
-        return [one for one in found if session in (None, _session(one))]
+        processes = await asyncio.to_thread(self._alive)
+        return [process for process in processes if session in (None, _session(process))]
 
     def _alive(self) -> list[psutil.Process]:
-        found = set(_in_cgroup(self._cgroup))
+        processes = set(_in_cgroup(self._cgroup))
         for process in psutil.process_iter(["environ"]):
             if (process.info["environ"] or {}).get(VARIABLE) == self.name:
-                found.add(process)
-        for process in tuple(found):
+                processes.add(process)
+        for process in tuple(processes):
             with suppress(psutil.Error):
-                found.update(process.children(recursive=True))
-        return sorted((one for one in found if _is_running(one)), key=lambda one: one.pid)
+                processes.update(process.children(recursive=True))
+        return sorted(
+            (process for process in processes if _is_running(process)),
+            key=lambda process: process.pid,
+        )
 
     async def end(
         self,
@@ -97,18 +100,18 @@ class Descendants:
         """Stop all processes, and send SIGKILL to those left after the grace period.
 
         Args:
-            grace_s: grace period; 0: only SIGKILL.
-            session: end only the processes of this session.
-            stop_signal: that stops them.
+            grace_s: The grace period. With 0, only SIGKILL is sent.
+            session: If given, only the processes of the session with this id are ended.
+            stop_signal: The signal that asks the processes to stop.
 
         Raises:
-            StillRunningError: some processes cannot be ended.
+            StillRunningError: Some processes cannot be ended.
         """
         if grace_s:
             stopped = set[psutil.Process]()
 
             def stop_once(process: psutil.Process) -> None:
-                if process not in stopped:  # it may have been started only now
+                if process not in stopped:  # signal each once; new ones may appear while we wait
                     stopped.add(process)
                     process.send_signal(stop_signal)
 
@@ -118,22 +121,22 @@ class Descendants:
         if left:
             raise StillRunningError(
                 f"these processes cannot be ended: {_names(left)}",
-                hint=f"end them as root: kill -9 {' '.join(str(one.pid) for one in left)}",
+                hint=f"end them as root: kill -9 {' '.join(str(process.pid) for process in left)}",
             )
         self.close()
 
     def kill(self) -> None:
-        """Send SIGKILL to all processes without waiting."""
+        """Send SIGKILL to the program and all its descendants, without waiting."""
         _each(self._alive(), psutil.Process.kill)
 
     async def gone(
         self, session: int | None = None, send: Callable[[psutil.Process], None] | None = None
     ) -> None:
-        """Wait until no process is left.
+        """Wait until the program and all its descendants have ended.
 
         Args:
-            session: wait only for the processes of this session. Daemons have their own.
-            send: sends a signal to every process that is found.
+            session: If given, only the processes of this session count. Daemons have their own.
+            send: Is called with each remaining process at every poll, to send it a signal.
         """
         pause_s, longest_s = _POLL_S
         while left := await self.alive(session):
@@ -150,7 +153,10 @@ class Descendants:
 
 
 class StillRunningError(ProgramError):
-    """When: processes cannot be ended. State after: they run. What to do: end them as root."""
+    """When: processes that a command has started cannot be killed. State after: they still run.
+
+    What to do: end them as root.
+    """
 
 
 def _each(processes: Sequence[psutil.Process], signal: Callable[[psutil.Process], None]) -> None:
@@ -160,7 +166,7 @@ def _each(processes: Sequence[psutil.Process], signal: Callable[[psutil.Process]
 
 
 def _names(processes: Sequence[psutil.Process]) -> str:
-    named = [f"{one.pid} ({_name(one)})" for one in processes[:_SHOWN]]
+    named = [f"{process.pid} ({_name(process)})" for process in processes[:_SHOWN]]
     more = [f"{len(processes) - _SHOWN} more"] if len(processes) > _SHOWN else []
     return ", ".join(named + more)
 
@@ -204,20 +210,22 @@ def _own_cgroup() -> Path | None:
         return None
     own = next((line[3:] for line in lines if line.startswith("0::")), None)
     groups = [root / (own or "").lstrip("/") for root in _CGROUP_ROOTS]
-    return next((one for one in groups if own and (one / "cgroup.procs").exists()), None)
+    return next((group for group in groups if own and (group / "cgroup.procs").exists()), None)
 
 
 async def reap_orphans() -> None:
-    """Reap ended processes until cancelled; those that the agent has started are its own to ask.
+    """Collect the exit status of orphaned zombie processes, until this task is cancelled.
 
-    When the parent of a process ends, the process belongs to process 1. That must ask for its exit
-    status once it ends, or it stays in the process table, which fills up. An init does this; in a
+    When the parent of a process ends, process 1 inherits it. Process 1 must collect its exit
+    status, or it stays in the process table, which fills up. Normally an init does this, but in a
     container without one, the agent is process 1.
     """
     ended = set[int]()
     while True:
         now = await asyncio.to_thread(_ended_children)
-        for pid in now & ended:  # its own are asked at once
+        # Reap only zombies that were seen twice. The event loop collects the agent's own children
+        # at once, and needs their exit status.
+        for pid in now & ended:
             with suppress(ChildProcessError):
                 os.waitpid(pid, os.WNOHANG)  # noqa: ASYNC222 - it does not block
         ended = now - ended
@@ -225,9 +233,9 @@ async def reap_orphans() -> None:
 
 
 def _ended_children() -> set[int]:
-    found = set[int]()
+    zombies = set[int]()
     for child in psutil.Process().children():
         with suppress(psutil.NoSuchProcess):
             if child.status() == psutil.STATUS_ZOMBIE:
-                found.add(child.pid)
-    return found
+                zombies.add(child.pid)
+    return zombies

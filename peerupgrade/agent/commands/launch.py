@@ -1,7 +1,7 @@
-"""Starts every command of the settings; a test makes sure that there is no other way.
+"""The only place that starts the commands of the settings, which a test enforces.
 
-They run without a shell, in the directory that relative paths count from, and learn the name of
-their node and cluster from their environment.
+Commands run without a shell, in the directory against which relative paths are resolved. They learn
+the names of their node and cluster from their environment.
 """
 
 from __future__ import annotations
@@ -49,18 +49,19 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
     """Start a program in its own session, without standard input.
 
     Args:
-        where: as for `split_command`.
-        argv: program and arguments.
-        descendants: marks the program and everything that it starts.
-        stdout: target of its output.
-        stderr: target of its errors.
-        variables: added to the environment.
-        keeps: further descriptors that it inherits.
-        stop_signal: that the kernel sends to it when this process ends.
-        sockets: that it gets as from systemd.
+        where: How messages name the command.
+        argv: The program and its arguments.
+        descendants: Marks the program and everything that it starts, so that all can be ended.
+        stdout: The file or descriptor for its standard output.
+        stderr: The file or descriptor for its standard error.
+        variables: Additional environment variables.
+        keeps: Further file descriptors that the program inherits.
+        stop_signal: The signal that the kernel sends to the program when this process ends.
+        sockets: Listening sockets, which are passed as in systemd's socket activation.
 
     Raises:
-        ConfigError: it cannot be run.
+        ProgramError: The program cannot be started.
+        ConfigError: A check before the start shows that a file which it needs is missing.
     """
     if (lost_directory() or sockets is not None) and (lack := find_lack(argv)):
         raise ConfigError(f"{where} needs {lack.what}", hint=lack.hint)

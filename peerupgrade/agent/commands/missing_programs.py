@@ -1,4 +1,4 @@
-"""Finds commands of the settings that cannot be run, while nothing depends on them yet.
+"""Finds configured commands that cannot be run, before an upgrade depends on them.
 
 A command may need several files: its program, the interpreter that the first line of a script
 names, and the script that is given to a shell.
@@ -36,8 +36,9 @@ _ASSIGNMENT = re.compile(r"\w+=")
 _OPTION = re.compile(r"-.*|\d.*|[A-Z]+\d*")  # of a starter, or its value: -k 5 -s KILL 10s
 _OF_SHELLS = frozenset((".", "cd", "eval", "exec", "export", "set", "source", "ulimit", "umask"))
 _FIRST_BYTES = 1024
-_ELF = b"\x7fELF"  # a program of Linux
+_ELF = b"\x7fELF"  # the first bytes of a Linux executable
 _LOADER = re.compile(rb"/[\w./-]+/ld[\w-]*\.so[\w.]*")
+# Fields of the ELF header: 32 or 64 bits, and the kind of processor.
 _WIDTH, _PROCESSOR = slice(4, 5), slice(18, 20)
 # The first line that begins with #!, behind comments or a byte order mark.
 _INTERPRETER = re.compile(rb"(?:\xef\xbb\xbf)?(?:[ \t]*(?:#(?!!)[^\n]*)?\n)*#!([^\n]*\n?)")
@@ -48,14 +49,17 @@ _AFTER_PREPARE = _AFTER_INSTALL | {"drain_command", "install_command"}
 
 
 class Lack(NamedTuple):
-    """What a command needs and does not have; `hint`: what to do about it."""
+    """A problem that keeps a command from running: `what` it needs, and a `hint` to fix that."""
 
     what: str
     hint: str
 
 
 def brought_by(steps: Container[str]) -> frozenset[str]:
-    """Return the commands whose programs steps of a node upgrade may bring."""
+    """Return the command settings whose programs may be missing until an upgrade installs them.
+
+    These are the commands that run after the prepare or install step, if `steps` has such a step.
+    """
     if "prepare" in steps:
         return _AFTER_PREPARE
     return _AFTER_INSTALL if "install" in steps else frozenset()
@@ -64,12 +68,13 @@ def brought_by(steps: Container[str]) -> frozenset[str]:
 def missing_programs(
     settings: AgentSettings, brought: Container[str], version: str
 ) -> Iterator[ConfigError]:
-    """Find commands in the settings that cannot be run.
+    """Yield an error for each command in the settings that cannot be run.
 
     Args:
-        settings: of the agent.
-        brought: commands whose programs need not be there yet.
-        version: whose program is run.
+        settings: The settings that contain the commands.
+        brought: The names of commands whose programs may be missing, because an upgrade may still
+            install them.
+        version: The version that replaces `{version}` in the command `run`.
     """
     for where, command in settings.commands():
         argv = split_command(where, command)
@@ -85,9 +90,9 @@ def missing_programs(
 
 
 def with_lookup(look_up: LookUp, prepare: RunStep | None) -> RunStep:
-    """Extend the prepare step, which may bring programs.
+    """Wrap the prepare step of an upgrade, so that it fails if a later command could not run.
 
-    No node is drained while a command of a later step cannot run.
+    The check comes after `prepare`, which may install programs, and before any node is drained.
     """
 
     async def run(context: TurnContext) -> str | None:
@@ -105,7 +110,10 @@ def find_program(name: str) -> str | None:
 
 
 def find_lack(argv: Sequence[str]) -> Lack | None:
-    """Return what a command lacks, as far as that can be seen without running it."""
+    """Return the problem that would keep a command from starting, or None if none is visible.
+
+    The command is not run; only its program, interpreter and script are inspected.
+    """
     program = find_program(argv[0])
     if program is None:
         if Path(located(argv[0])).is_file():
@@ -127,16 +135,16 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
 
 
 def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
-    """Find a program that is known to keep the sockets of `run_listen` from the server."""
-    for found in calls(argv):
-        if found.is_last and (name := Path(found.argv[0]).name) in ("npm", "npx"):
+    """Report a launcher such as npm that would not pass `run_listen` sockets to the server."""
+    for invocation in calls(argv):
+        if invocation.is_last and (name := Path(invocation.argv[0]).name) in ("npm", "npx"):
             what = f"the sockets of run_listen, which {name} does not pass on"
             return Lack(what, "start the server directly, as in: node server.js")
     return None
 
 
 def _quote(argv: Sequence[str]) -> str:
-    """Say that a path needs quotes if its blanks have made it several words; "" if not."""
+    """Return a hint to quote the program's path if spaces have split it; otherwise ""."""
     for end in range(2, len(argv) + 1):
         path = " ".join(argv[:end])
         if Path(located(path)).is_file():
@@ -157,7 +165,7 @@ def _without(options: re.Pattern[str], words: Sequence[str]) -> Sequence[str]:
 
 
 def _behind_env(words: Sequence[str]) -> Sequence[str]:
-    """Return the command that `env` runs; nothing if its options may change what is found."""
+    """Return the command among the arguments of `env`; empty if they may change the PATH search."""
     for number, word in enumerate(words):
         if word.startswith("PATH=") or (word.startswith("-") and word not in ("-i", "-S")):
             return ()
@@ -167,13 +175,13 @@ def _behind_env(words: Sequence[str]) -> Sequence[str]:
 
 
 def _beginning(path: str) -> bytes:
-    with suppress(OSError), Path(path).open("rb") as file:  # some may only be executed
+    with suppress(OSError), Path(path).open("rb") as file:  # some programs are not readable
         return file.read(_FIRST_BYTES)
     return b""
 
 
 def _is_foreign(program: bytes) -> bool:
-    """Check whether a program of Linux is for another processor, which nothing emulates."""
+    """Check whether the header of a Linux executable names a processor that cannot run here."""
     own = _beginning(sys.executable)
     if not program.startswith(_ELF) or program[_WIDTH] != own[_WIDTH]:
         return False
@@ -186,7 +194,7 @@ def _has_carriage_returns(text: bytes) -> bool:
 
 
 def _lack_of_file(path: str) -> Lack | None:
-    """Return what a program lacks by its first bytes: most scripts name an interpreter there."""
+    """Return a problem visible in a program's first bytes, such as a missing `#!` interpreter."""
     beginning = _beginning(path)
     if _is_foreign(beginning):
         hint = f"install the build for {platform.machine()}"
@@ -195,12 +203,12 @@ def _lack_of_file(path: str) -> Lack | None:
     if loader is not None and not Path(loader[0].decode()).exists():
         hint = f"install the build of {path} for the C library of this system"
         return Lack(f"{loader[0].decode()}, which loads {path}, and which is missing", hint)
-    found = None if b"\0" in beginning else _INTERPRETER.match(beginning)
-    if found is None:
+    shebang = None if b"\0" in beginning else _INTERPRETER.match(beginning)
+    if shebang is None:
         return None
-    if _has_carriage_returns(found[1]):
+    if _has_carriage_returns(shebang[1]):
         return _carriage_returns(path)
-    interpreter, _, rest = found[1].decode(errors="replace").strip().partition(" ")
+    interpreter, _, rest = shebang[1].decode(errors="replace").strip().partition(" ")
     words = [interpreter]
     if Path(interpreter).name == "env":
         rest = rest.strip()
@@ -219,7 +227,7 @@ def _lack_of_file(path: str) -> Lack | None:
 
 
 def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
-    """Return what the script lacks that a shell or Python gets as its first argument."""
+    """Return the problem with the script that a shell or Python is given, if it has one."""
     is_shell = SHELL.fullmatch(program) is not None
     arguments = _without(_FLAGS, arguments)
     if not (is_shell or _PYTHON.fullmatch(program)) or not arguments:
@@ -229,8 +237,8 @@ def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
         return None
     path = located(script)
     if not Path(path).exists():
-        found = which(script) if is_shell else None
-        return None if found else Lack(f"{script}, which is missing", _install(script))
+        on_path = which(script) if is_shell else None
+        return None if on_path else Lack(f"{script}, which is missing", _install(script))
     if is_shell and _has_carriage_returns(_beginning(path)):
         return _carriage_returns(script)
     return None

@@ -1,7 +1,7 @@
 """Finds the programs that a command runs, also behind `sudo`, in `sh -c` and in shell scripts.
 
-This is no parser of the shell's language. It recognizes the usual ways to write a command, and
-callers must be safe if it misses one.
+This is not a shell parser. It recognizes the usual ways to write a command, and callers must be
+safe if it misses one.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ class Call(NamedTuple):
     """A program that a command may run.
 
     Attributes:
-        argv: the program and its arguments.
-        is_last: whether the command succeeds only after running it as its last action.
+        argv: The program and its arguments.
+        is_last: Whether the command can succeed only by running this program as its last action.
     """
 
     argv: Sequence[str]
@@ -45,7 +45,7 @@ class Call(NamedTuple):
 
 
 def calls(argv: Sequence[str], *, is_last: bool = True, depth: int = 0) -> Iterator[Call]:
-    """Yield the command itself, and what it may run in turn."""
+    """Yield a command and the programs that it may run through `sudo`, `sh -c` or a script."""
     argv = [*dropwhile(_PREFIX.fullmatch, argv)]
     if not argv or depth > _DEPTH_MAX:
         return
@@ -61,7 +61,8 @@ def calls(argv: Sequence[str], *, is_last: bool = True, depth: int = 0) -> Itera
 
 
 def _is_program(word: str) -> bool:
-    """Tell the program behind a starter from its options; sudo also finds those in sbin."""
+    """Check whether an argument of a wrapper such as sudo is a program, not an option."""
+    # sudo also finds these in sbin, which may not be in the agent's PATH.
     return _path_of(word) is not None or word in ("reboot", "shutdown", "systemctl")
 
 
@@ -92,16 +93,21 @@ def _commands_in(script: str) -> list[Call]:
     text = _COMMENT.sub("", script).replace("\\\n", " ")
     words = shlex.shlex(text, posix=True, punctuation_chars=_SEPARATORS)
     words.whitespace, words.whitespace_split, words.commenters = " \t\r", True, ""
-    found: list[tuple[str, list[str]]] = [("", [])]  # each with the separator before it
+    commands: list[tuple[str, list[str]]] = [("", [])]  # each with the separator before it
     with suppress(ValueError):
         for word in words:
             if word and not word.strip(_SEPARATORS):
-                found.append((word, []))
+                commands.append((word, []))
             else:
-                found[-1][1].append(word)
-    found = [(separator, argv) for separator, argv in found if argv]
-    last_chain = next((one for one, _argv in reversed(found) if one.strip() != "&&"), "")
-    may_end_early = "||" in last_chain or any(argv[-2:] in _SUCCEEDS for _one, argv in found)
+                commands[-1][1].append(word)
+    commands = [(separator, argv) for separator, argv in commands if argv]
+    last_chain = next(
+        (separator for separator, _argv in reversed(commands) if separator.strip() != "&&"), ""
+    )
+    may_end_early = "||" in last_chain or any(
+        argv[-2:] in _SUCCEEDS for _separator, argv in commands
+    )
     return [
-        Call(argv, is_last=argv is found[-1][1] and not may_end_early) for _separator, argv in found
+        Call(argv, is_last=argv is commands[-1][1] and not may_end_early)
+        for _separator, argv in commands
     ]

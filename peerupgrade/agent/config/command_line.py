@@ -29,23 +29,21 @@ def command_label(setting: str, command: str) -> str:
 def split_command(where: str, command: str) -> list[str]:
     """Split a command into its arguments as a shell would.
 
-    Args:
-        where: setting and value, for the messages.
-        command: the command.
+    `where` names the command in error messages.
 
     Raises:
-        ConfigError: the command is empty, cannot be split, or needs a shell.
+        ConfigError: The command is empty, cannot be split, or needs a shell.
     """
-    found = _NEEDS_SHELL.search(_QUOTED.sub("''", command))
-    if found is not None:
+    problem = _NEEDS_SHELL.search(_QUOTED.sub("''", command))
+    if problem is not None:
         raise ConfigError(
-            f"{where} has {found.group()!r}, but it runs without a shell",
+            f"{where} has {problem.group()!r}, but it runs without a shell",
             hint=f"use sh -c {masked(shlex.quote(command))}, or quote it if it is an argument",
         )
-    found = _TYPOGRAPHIC.search(_QUOTED.sub("''", command))
-    if found is not None:
+    problem = _TYPOGRAPHIC.search(_QUOTED.sub("''", command))
+    if problem is not None:
         raise ConfigError(
-            f"{where} has {found.group()!r}, which is neither a quote nor a hyphen for programs",
+            f"{where} has {problem.group()!r}, which is neither a quote nor a hyphen for programs",
             hint="write ', \" or -: text programs and web pages replace them",
         )
     try:
@@ -58,17 +56,17 @@ def split_command(where: str, command: str) -> list[str]:
 
 
 def check_placeholders(where: str, command: str, *known: str, others: bool = False) -> None:
-    """Check that all placeholders are known.
+    """Check that a command contains no unknown placeholder, such as a misspelled `{version}`.
 
     Args:
-        where: setting and value, for the message.
-        command: the command.
-        known: names of placeholders.
-        others: the command may have braces of its own, as in `awk '{print}'`, so only names that
-            resemble a known one are refused.
+        where: How the error message names the command.
+        command: The command line to check.
+        known: The names of the allowed placeholders.
+        others: Whether the command may have braces of its own, as in `awk '{print}'`. Then only
+            names that resemble a known one are refused.
 
     Raises:
-        ConfigError: names the unknown one, and the closest match.
+        ConfigError: A placeholder is unknown. The hint suggests the closest match.
     """
     for name in _PLACEHOLDER.findall(command):
         if name not in known:
@@ -80,7 +78,7 @@ def check_placeholders(where: str, command: str, *known: str, others: bool = Fal
 
 
 def exit_words(status: int, ended: str = "exited") -> str:
-    """Describe how a program ended."""
+    """Describe an exit status in words, such as "exited with status 1"."""
     if status == UNKNOWN_STATUS:
         return f"{ended} with an unknown status"
     if status >= 0:

@@ -54,8 +54,8 @@ DECLARED = {
 # misplaced command would run at the wrong time.
 _HARMLESS = frozenset(
     name
-    for name, one in DECLARED.items()
-    if not (one.secret or one.hidden or name == "run")
+    for name, declared in DECLARED.items()
+    if not (declared.secret or declared.hidden or name == "run")
     and not name.endswith(("_command", "_commands", "_file"))
 )
 # Variables that are not settings: other commands read them, or programs receive them.
@@ -69,18 +69,18 @@ _OTHER_VARIABLES = frozenset(
 )
 _VERSION_SOURCES = ("installed", "installed_command", "installed_package")
 _OURS = re.compile(r"PEER_?UPGRADE_", re.IGNORECASE)
-# It describes its services to all pods, also one that is called peerupgrade.
+# Kubernetes sets such variables in all pods for each service, also one named peerupgrade.
 _OF_KUBERNETES = re.compile(r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_[A-Z]+(_\w+)?)?)$")
 _PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Settings from all sources.
+    """An agent's settings, merged from the command line, the environment and the TOML file.
 
     Attributes:
-        node: settings of the node, by name.
-        agent: settings of the agent.
+        node: The given settings of the node, by name.
+        agent: The settings that only agents have.
     """
 
     node: Mapping[str, Any]
@@ -91,10 +91,10 @@ class Configuration:
         return self.node.get(setting, getattr(self.agent, setting, DECLARED[setting].default))
 
     def settings_with(self, installed: str) -> Settings:
-        """Make the settings of a node with this installed version.
+        """Build the settings of the node, with the given installed version.
 
         Raises:
-            ConfigError: a setting is missing or wrong.
+            ConfigError: A setting is missing or invalid.
         """
         check_none_missing(self._missing_name())
         return Settings(**{**self.node, "installed": installed})
@@ -103,7 +103,8 @@ class Configuration:
         """Check that no setting is missing.
 
         Raises:
-            ConfigError: It names all settings that are missing, or the first one that is wrong.
+            ConfigError: A setting is missing or invalid. The error names all missing settings, and
+                the first invalid one.
         """
         missing = self._missing_name()
         has_version = any(map(self.value, _VERSION_SOURCES)) or "changes" in self.node
@@ -134,15 +135,15 @@ def unknown_version() -> ConfigError:
 
 
 def read_configuration(options: Mapping[str, Any], file: str | None) -> Configuration:
-    """Read all sources.
+    """Read and merge the settings from the TOML file, the environment and the command line.
 
     Args:
-        options: settings given on the command line, by name.
-        file: path of the TOML file. Default: `PEERUPGRADE_CONFIG`, else `peerupgrade.toml` if that
-            exists.
+        options: The settings given on the command line, by name.
+        file: The path of the TOML file. The default is `PEERUPGRADE_CONFIG`, or else
+            `peerupgrade.toml` if that exists.
 
     Raises:
-        ConfigError: a source cannot be read, or gives an unknown setting or a wrong value.
+        ConfigError: A source cannot be read, or has an unknown setting or an invalid value.
     """
     chosen: dict[str, Any] = {}
     for source in (_from_file(file), _from_environment()):
@@ -168,17 +169,20 @@ def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
 
 
 def _is_empty(name: str, option: Any) -> bool:
-    """Check for an empty option, unless the setting has its own meaning for an empty value."""
+    """Check whether an option is empty, and its setting gives no special meaning to that."""
     return not DECLARED[name].is_given("".join(option) if isinstance(option, tuple) else option)
 
 
 def _is_turned_off(name: str, option: Any) -> bool:
-    """Check for an empty option of a setting that can be empty, unlike `name` or `cluster`."""
+    """Check whether an empty option turns its setting off; `name`, for example, cannot be off."""
     return _is_empty(name, option) and DECLARED[name].default in ("", (), {})
 
 
 def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
-    """Apply empty options. Each says what it overrides, since it may be an unset shell variable."""
+    """Remove the settings that empty command-line options turn off, with a warning for each.
+
+    The warning is needed because an empty option may come from an unset shell variable.
+    """
     for name in names:
         for overridden in (name, f"{name}_file"):
             if chosen.pop(overridden, None):
@@ -189,11 +193,11 @@ def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
 
 
 def _alternatives() -> Iterator[tuple[str, ...]]:
-    found = defaultdict[str, list[str]](list)
+    alternatives = defaultdict[str, list[str]](list)
     for name, declared in DECLARED.items():
         if declared.instead_of:
-            found[declared.instead_of].append(name)
-    for name, others in found.items():
+            alternatives[declared.instead_of].append(name)
+    for name, others in alternatives.items():
         yield name, *others
 
 
@@ -215,19 +219,19 @@ def _from_file(file: str | None) -> dict[str, Any]:
     if not asked and not path.exists():
         return {}
     known = [*DECLARED, *OLD_SETTINGS]
-    found = read_toml(path, known, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
-    _warn(rename_settings(found))
-    if isinstance(found.get("steps"), dict):
-        found["steps"] = _step_words(found["steps"], f"steps in {path}")
+    table = read_toml(path, known, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
+    _warn(rename_settings(table))
+    if isinstance(table.get("steps"), dict):
+        table["steps"] = _step_words(table["steps"], f"steps in {path}")
     return {
         name: _checked(DECLARED[name], value, f"{name} in {path}")
-        for name, value in found.items()
+        for name, value in table.items()
         if DECLARED[name].is_given(value)
     }
 
 
 def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
-    """Convert tables [steps.NAME] to the form that the other sources use."""
+    """Convert the TOML tables `[steps.NAME]` to words of the form `NAME.OPTION=VALUE`."""
     words = []
     for name, options in tables.items():
         if not isinstance(options, dict):
@@ -237,11 +241,11 @@ def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
 
 
 def _from_environment() -> dict[str, Any]:
-    """Read the environment. Commands contain spaces, so a list of them is quoted as in a shell."""
+    """Read the settings from the `PEERUPGRADE_*` environment variables."""
     names = map(variable_name, (*DECLARED, *OLD_SETTINGS))
     environment = {name: texts.variable(name) for name in names if name in os.environ}
     _warn(rename_settings(environment, variable_name))
-    found = {}
+    values = {}
     for name, declared in DECLARED.items():
         if declared.is_table:
             continue
@@ -252,16 +256,17 @@ def _from_environment() -> dict[str, Any]:
         value: Any = text
         if get_origin(declared.plain) is tuple:
             value = [texts.plain(item) for item in texts.items(text)]
+        # Commands contain spaces, so a list of them is quoted as in a shell.
         elif get_origin(declared.plain) is Mapping:
             is_quoted = name.endswith("_commands")
             words = split_command(variable, text) if is_quoted else texts.items(text)
-            value = {key: texts.plain(one) for key, one in _pairs(words, variable).items()}
-        found[name] = _checked(declared, value, variable, strict=False)
-    return found
+            value = {key: texts.plain(word) for key, word in _pairs(words, variable).items()}
+        values[name] = _checked(declared, value, variable, strict=False)
+    return values
 
 
 def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    found = {}
+    values = {}
     for name, value in options.items():
         if _is_empty(name, value):
             continue
@@ -271,8 +276,8 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
             given = tuple(item for word in value for item in texts.option_items(word))
         if kind is Mapping:
             given = _pairs(given, option)
-        found[name] = _checked(DECLARED[name], given, option)
-    return found
+        values[name] = _checked(DECLARED[name], given, option)
+    return values
 
 
 def _has_items(name: str) -> bool:
@@ -281,24 +286,24 @@ def _has_items(name: str) -> bool:
 
 
 def _pairs(words: Iterable[str], where: str) -> dict[str, str]:
-    found = {}
+    pairs = {}
     for word in words:
         key, equals, value = word.partition("=")
         if not key or not equals:
             raise ConfigError(f"{where} is {word!r}", hint="give KEY=VALUE")
-        found[key] = value
-    return found
+        pairs[key] = value
+    return pairs
 
 
 def _checked(declared: Declaration, value: object, where: str, *, strict: bool = True) -> Any:
     if declared.deprecated:
         _log.warning(declared.deprecation(where))
-    found = check(where, value, declared.kind, hidden=declared.hidden, strict=strict)
+    checked = check(where, value, declared.kind, hidden=declared.hidden, strict=strict)
     if not declared.is_path:
-        return found
-    if isinstance(found, tuple):
-        return tuple(texts.whole_path(where, one) for one in found)
-    return texts.whole_path(where, found)
+        return checked
+    if isinstance(checked, tuple):
+        return tuple(texts.whole_path(where, path) for path in checked)
+    return texts.whole_path(where, checked)
 
 
 # --- warnings -------------------------------------------------------------------------------------
@@ -310,8 +315,12 @@ def _warn(texts: Iterable[str]) -> None:
 
 
 def warnings(options: Mapping[str, Any]) -> Iterator[str]:
-    """Warn about values that may not mean what they seem to, and about visible passwords."""
-    known = {variable_name(name): one for name, one in DECLARED.items() if not one.is_table}
+    """Yield warnings about suspicious variables and options, such as typos or visible passwords."""
+    known = {
+        variable_name(name): declared
+        for name, declared in DECLARED.items()
+        if not declared.is_table
+    }
     for variable in sorted(os.environ.keys() & known):
         value = texts.variable(variable)
         if not known[variable].is_given(value):

@@ -1,7 +1,7 @@
 """Settings that are read again while the agent runs (SIGHUP).
 
-Some of them are applied at once. The others are named with what applies them, because a change that
-has silently no effect is found on the worst day.
+Some changes are applied at once. For the others, the log says what will apply them, because a
+change that silently has no effect is discovered at the worst moment.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ _RESTART = frozenset(("name", "cluster", "state_dir", "run"))
 
 
 class Reload:
-    """The settings in force, compared with the files that they came from.
+    """Tracks the settings in force, to find out which have changed when they are read again.
 
     Args:
-        configuration: that the agent was started with.
-        read: reads all sources again.
+        configuration: The settings with which the agent was started.
+        read: Reads the settings from all sources again.
     """
 
     def __init__(self, configuration: Configuration, read: Callable[[], Configuration]) -> None:
@@ -41,7 +41,7 @@ class Reload:
         """Read the settings again; return them, and the names of those that are not in force.
 
         Raises:
-            ConfigError: they cannot be read.
+            ConfigError: The settings cannot be read.
         """
         configuration = self._read()
         now = _values(configuration)
@@ -51,11 +51,15 @@ class Reload:
         return configuration, frozenset(changed)
 
     def read_store(self) -> str:
-        """Return the URL of the store as it is in the settings now; errors as for `changes`."""
+        """Read the settings again, and return the URL of the store.
+
+        Raises:
+            ConfigError: The settings cannot be read.
+        """
         return str(self._read().node.get("store", ""))
 
     def applied(self, configuration: Configuration) -> None:
-        """Note that the settings that can be applied at once have been."""
+        """Record the new values of those settings that a running agent can change as in force."""
         now = _values(configuration)
         applied = _APPLIED & now.keys()
         if place_of(now["store"]) == place_of(self._in_force["store"]):
@@ -64,7 +68,7 @@ class Reload:
 
 
 def describe(changed: frozenset[str]) -> Iterator[str]:
-    """Say what has become of changed settings, one sentence for each kind."""
+    """Yield log lines that say which changed settings were applied, and which need a restart."""
     kinds: Mapping[str, frozenset[str]] = {
         "applied": changed & _APPLIED,
         "not in force until the agent is replaced, while its program goes on (SIGUSR2)": (
@@ -79,7 +83,10 @@ def describe(changed: frozenset[str]) -> Iterator[str]:
 
 def _values(configuration: Configuration) -> dict[str, Any]:
     """Return all settings by name; for the file of tokens, also its content."""
-    found = {name: configuration.value(name) for name in DECLARED}
+    values = {name: configuration.value(name) for name in DECLARED}
     with suppress(OSError):  # reported when it is used
-        found["tokens"] = found["tokens"] and (found["tokens"], bounded.file_bytes(found["tokens"]))
-    return found
+        values["tokens"] = values["tokens"] and (
+            values["tokens"],
+            bounded.file_bytes(values["tokens"]),
+        )
+    return values

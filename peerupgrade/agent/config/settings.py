@@ -29,14 +29,15 @@ _Duration: TypeAlias = Annotated[float, Meta(gt=0, title="a number of seconds")]
 
 
 class CheckSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One table `[[checks]]`.
+    """A measurement that must stay within bounds after an upgrade: one `[[checks]]` table.
 
     Attributes:
-        name: for people, such as "error rate".
-        prometheus, query: URL of a Prometheus server, and a query with one value.
-        url: requests to it succeed or fail; the number is the share of successes, from 0 to 1.
-        command: prints a number.
-        at_least, at_most, at_most_times, samples, interval_s: as for `peerupgrade.Check`.
+        name: A name for people, such as "error rate".
+        prometheus, query: The URL of a Prometheus server, and a query that returns one value.
+        url: A URL to request. The measured value is the share of successes, from 0 to 1.
+        command: A command that prints the measured value.
+        at_least, at_most, at_most_times, samples, interval_s: The bounds and the sampling, with the
+            same meaning as in `peerupgrade.Check`.
     """
 
     name: Annotated[str, Meta(min_length=1, max_length=100)]
@@ -382,7 +383,7 @@ class AgentSettings:
         """Check all settings.
 
         Raises:
-            ConfigError: names the setting, its value and the allowed ones.
+            ConfigError: A value is invalid. The error names the setting and the allowed values.
         """
         check_all(self, DECLARED)
         if self.run_listen and not self.run:
@@ -402,24 +403,26 @@ class AgentSettings:
 
     def _urls(self) -> Iterator[tuple[str, str]]:
         yield from ((name, getattr(self, name)) for name in DECLARED if name.endswith("_url"))
-        for one in self.checks:
-            yield from ((f"the check {one.name}", url) for url in (one.url, one.prometheus))
+        for check in self.checks:
+            yield from ((f"the check {check.name}", url) for url in (check.url, check.prometheus))
 
     def commands(self) -> Iterator[tuple[str, str]]:
-        """Yield all commands with their names, because some would only fail during an upgrade."""
+        """Yield every configured command with the name of its setting, for early checks."""
         for name in DECLARED:
             value = getattr(self, name)
             if (name == "run" or name.endswith("_command")) and value:
                 yield name, value
             elif name.endswith("_commands"):
                 yield from ((f"{name}.{key}", command) for key, command in value.items())
-        yield from ((f"the check {one.name}", one.command) for one in self.checks if one.command)
+        yield from (
+            (f"the check {check.name}", check.command) for check in self.checks if check.command
+        )
 
 
 def _check_url(where: str, url: str) -> None:
     try:
-        parts = urlsplit(url)
-        usable = not url or (parts.port != 0 and "$" not in (parts.hostname or "$"))
+        split_url = urlsplit(url)
+        usable = not url or (split_url.port != 0 and "$" not in (split_url.hostname or "$"))
     except ValueError:
         usable = False
     if not usable:

@@ -1,8 +1,9 @@
-"""The directory that relative paths in the settings count from.
+"""Finds the directory against which relative paths in the settings are resolved.
 
-It is the one in which the agent was started. If a link has led there, such as `/opt/myapp/current`,
-it is where the link leads now. Shells name the link in the variable PWD. Service managers do not,
-so it is looked for where deployments have it: beside the releases, or one level above.
+This is the directory in which the agent was started. If a symbolic link has led there, such as
+`/opt/myapp/current`, it is the link's current target. Shells name the link in the variable PWD.
+Service managers do not, so the link is searched where deployments keep it: beside the releases, or
+one level above.
 """
 
 from __future__ import annotations
@@ -43,7 +44,11 @@ def _links_in(directory: Path) -> list[Path]:
 
 
 def working_directory() -> Path:
-    """Return the directory: the current one, unless a link leads elsewhere by now."""
+    """Return the directory against which relative paths in the settings are resolved.
+
+    This is the current directory, unless the agent was started through a symbolic link that now
+    points elsewhere. Then it is that link.
+    """
     (started_in, link), current = _start(), _current()
     if link is None or current not in (None, started_in) or not link.is_dir():
         return Path()
@@ -51,13 +56,13 @@ def working_directory() -> Path:
 
 
 def located(path: str) -> str:
-    """Return where a path of the settings leads."""
+    """Resolve a path from the settings against the agent's working directory."""
     directory = working_directory()
     return path if directory == Path() else str(directory / path)
 
 
 def lost_directory() -> str:
-    """Say that the directory was removed; "" if it is there."""
+    """Return a message if the agent's working directory was removed, and "" otherwise."""
     if working_directory() != Path() or _current() is not None:
         return ""
     started_in, link = _start()

@@ -1,1 +1,1 @@
-"""Tells others what happens: people, other programs and the service manager."""
+"""Sends notifications to people and programs, and reports the agent's state to systemd."""

@@ -21,18 +21,18 @@ _CUT = "…"
 
 
 def literal(text: str, chars_max: int) -> str:
-    """Return the text in a form without active markup, of at most `chars_max` characters."""
-    found = ""
+    """Quote a text so that chat programs interpret no markup in it, and cut it to `chars_max`."""
+    quoted = ""
     for space, word, quote in _words(text):
-        room = chars_max - len(found) - len(space) - 2 * len(quote) - len(_CUT)
+        room = chars_max - len(quoted) - len(space) - 2 * len(quote) - len(_CUT)
         if len(word) > room:  # a cut code span would be no code span
-            return found + (f"{space}{quote}{word[:room]}{quote}" if room > 0 else "") + _CUT
-        found += f"{space}{quote}{word}{quote}"
-    return found
+            return quoted + (f"{space}{quote}{word[:room]}{quote}" if room > 0 else "") + _CUT
+        quoted += f"{space}{quote}{word}{quote}"
+    return quoted
 
 
 def _words(text: str) -> Iterator[tuple[str, str, str]]:
-    """Yield each word, with the white space before it and the quote that it needs."""
+    """Yield each word as (preceding white space, word, backtick if it looks like markup)."""
     space = ""
     for line in text.replace("`", "'").splitlines():  # a backtick would end the code span
         for place, word in enumerate(line.split()):

@@ -32,10 +32,12 @@ _DISCORD_HOSTS = (".discord.com", ".discordapp.com")
 
 
 def notifying(settings: AgentSettings, cluster: str) -> tuple[Notifying, ...]:
-    """Return how each receiver of the settings is told; one that fails delays no other.
+    """Build a receiver of notifications for `notify_command` and for `notify_url`, if set.
+
+    The receivers are independent, so a failing one does not delay the other.
 
     Raises:
-        ConfigError: there is no such event.
+        ConfigError: `notify_events` names an unknown event.
     """
     keep_secret(settings.notify_url, settings.notify_key, settings.notify_proxy)
     events = settings.notify_events or USUAL_EVENTS
@@ -45,7 +47,7 @@ def notifying(settings: AgentSettings, cluster: str) -> tuple[Notifying, ...]:
     post = partial(_post, settings, cluster)
     by_url = replace(by_command, callback=post, book=BOOKS[1], name="notify_url")
     receivers = ((by_command, settings.notify_command), (by_url, settings.notify_url))
-    return tuple(one for one, receiver in receivers if receiver)
+    return tuple(receiver for receiver, setting in receivers if setting)
 
 
 async def _run(settings: AgentSettings, cluster: str, notification: Notification) -> None:
@@ -91,7 +93,7 @@ async def _post(settings: AgentSettings, cluster: str, notification: Notificatio
 
 
 def _pause_s(retry_after: str) -> float:
-    """Return how long a receiver wants to be left alone: it says so in seconds, or by a date."""
+    """Convert a `Retry-After` header, in seconds or as a date, to seconds; 0 if it is invalid."""
     try:
         return max(0.0, float(retry_after))
     except ValueError:
@@ -103,7 +105,7 @@ def _pause_s(retry_after: str) -> float:
 
 
 def _fields(settings: AgentSettings, cluster: str, notification: Notification) -> dict[str, Any]:
-    """Return the JSON of a request, in the format of its receiver."""
+    """Return the JSON body of a notification, in the format that `notify_format` selects."""
     text = f"{cluster}: {notification.text}"
     message = f"{text}, by {notification.by}" if notification.by else text
     match settings.notify_format:
@@ -133,7 +135,7 @@ def _fields(settings: AgentSettings, cluster: str, notification: Notification) -
 
 
 def _for_slack(text: str) -> str:
-    """Slack reads angle brackets even in code. Mattermost takes the same requests."""
+    """Escape a message for Slack or Mattermost; Slack interprets angle brackets even in code."""
     return literal(escape(text, quote=False), _CHAT_CHARS_MAX)
 
 

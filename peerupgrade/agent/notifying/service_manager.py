@@ -19,7 +19,7 @@ class ServiceManager:
     report for the agent.
 
     Attributes:
-        variables: these variables, for an agent that replaces this one in the same process.
+        variables: The removed variables, for an agent that replaces this one in the same process.
     """
 
     def __init__(self) -> None:
@@ -30,7 +30,7 @@ class ServiceManager:
         self._retry: asyncio.TimerHandle | None = None
 
     def notify(self, **state: str) -> None:
-        """Send new values, for example `READY="1"`; without a service manager, do nothing.
+        """Send state such as `READY="1"` to systemd; without a service manager, do nothing.
 
         The queue of a busy manager can be full. sd_notify(3) waits then, but that would stop the
         event loop. So the values are sent again until the manager has them.
@@ -52,7 +52,7 @@ class ServiceManager:
             self._unsent.clear()
 
     async def keep_alive(self) -> None:
-        """Prove regularly that the event loop runs, or systemd restarts the agent."""
+        """Ping systemd's watchdog regularly, without which systemd would restart the agent."""
         if not self._timeout_us:
             return
         self.notify(WATCHDOG_USEC=str(self._timeout_us))  # `expect_restart` may have changed it
@@ -61,7 +61,7 @@ class ServiceManager:
             await asyncio.sleep(self._timeout_us / 1_000_000 / _PINGS_PER_TIMEOUT)
 
     def expect_restart(self) -> None:
-        """Give an agent that replaces this one in the same process the time to start."""
+        """Extend systemd's watchdog time-out, so that the agent replacing this one can start."""
         self.notify(STATUS="the installed release of the agent takes over")
         if self._timeout_us:
             self.notify(WATCHDOG_USEC=str(max(self._timeout_us, _RESTART_US)), WATCHDOG="1")

@@ -1,9 +1,9 @@
 """The log of the agent, as text or as JSON, and its traces.
 
-Writes to stderr do not wait for the reader. A terminal may be paused, and the log driver of a
-container may hang. A write would then block the agent, which could no longer answer, or its program
-at the next line that it prints. What the reader does not take in time is dropped here, and counted;
-`peerupgrade upgrade logs` still has it.
+Writes to stderr wait only briefly for the reader. A terminal may be paused, and the log driver of a
+container may hang. A write would then block the agent, which could no longer answer, or block its
+program at the next line that it prints. Output that is not read in time is dropped here, and
+counted; `peerupgrade upgrade logs` still has it.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from peerupgrade.runtime.cleaning import LOG_FILTER
 log = logging.getLogger("peerupgrade")
 
 _TEXT = "%(asctime)s %(message)s"
-_PATIENCE_S = 0.1  # nothing else happens in the event loop meanwhile
+_PATIENCE_S = 0.1  # longest wait for the reader of stderr, which blocks the event loop
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 _PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
 _FLUSH_S = 1.0  # a collector that does not answer must not delay the end of the agent
 
 
 def start_log(format_: str) -> None:
-    """Write the log from now on; `format_`: `text` or `json`."""
+    """Send the agent's log to stderr from now on, in the format `text` or `json`."""
     handler = _Handler()
     handler.setFormatter(_JsonFormatter() if format_ == "json" else logging.Formatter(_TEXT))
     handler.addFilter(LOG_FILTER)
@@ -49,33 +49,34 @@ class _Handler(logging.Handler):
 
 
 class _JsonFormatter(logging.Formatter):
-    """One object per line; events of the node have their parts as fields of their own."""
+    """Formats each log entry as one line of JSON, with the details of an event as extra fields."""
 
     def format(self, record: logging.LogRecord) -> str:
-        found: dict[str, Any] = {
+        fields: dict[str, Any] = {
             "at": iso_time(round(record.created * 1000)),
             "level": record.levelname.lower(),
             "message": record.getMessage(),
             **getattr(record, "event", {}),
         }
         if record.exc_text:
-            found["traceback"] = record.exc_text
-        return msgspec.json.encode(found).decode()
+            fields["traceback"] = record.exc_text
+        return msgspec.json.encode(fields).decode()
 
 
 class Stderr:
-    """The stderr of this process. Any thread may write to it."""
+    """A thread-safe writer for stderr that drops output instead of blocking on a stalled reader."""
 
     def __init__(self) -> None:
         self._lock = Lock()
         self._dropped_bytes = 0
 
     def write(self, data: bytes, patience_s: float) -> None:
-        """Write data.
+        """Write to stderr, and drop whatever its reader does not accept in time.
 
         Args:
-            data: text that ends with a line.
-            patience_s: to wait for the reader. One that has let us wait before gets no more time.
+            data: The encoded text, normally whole lines.
+            patience_s: How long to wait for the reader. While output is being dropped, there is no
+                wait at all.
         """
         for start in range(0, len(data), PIPE_BUF):
             _has_room(0.0 if self._dropped_bytes else patience_s)
@@ -96,7 +97,7 @@ def _put(page: bytes) -> None:
 
 
 def _has_room(timeout_s: float) -> bool:
-    """Wait until stderr takes `PIPE_BUF` bytes at once; files always do."""
+    """Return whether stderr can take `PIPE_BUF` bytes without blocking, within the time-out."""
     with suppress(AttributeError, OSError, ValueError):  # there is none, or it is no file
         waiting = poll()
         waiting.register(sys.stderr.fileno(), POLLOUT)

@@ -1,8 +1,8 @@
 """The newest output of the program and of the steps, for operators.
 
 Theory of operation: lines are kept in memory, and appended to a file so that the next agent has
-them, too. The time of a line in microseconds is its id: unique, and ascending across restarts. A
-full disk costs only what would have been written.
+them, too. The time of a line in microseconds is its id, which is unique and ascends across
+restarts. If the disk is full, the lines are only missing from the file.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from peerupgrade.wording.secrecy import masked
 _FILE = "output.log"
 _LINES_MAX = 2000
 _LINE_CHARS_MAX = 2000
-_FILE_BYTES_MAX = 2_000_000  # then it is renamed, and the file before is removed
+_FILE_BYTES_MAX = 2_000_000  # a larger file is rotated, and only one older file is kept
 
 
 class OutputLog:
@@ -34,7 +34,7 @@ class OutputLog:
         self._path: Path | None = None
 
     def keep_in(self, directory: Path) -> None:
-        """Continue the files of a directory, which exists."""
+        """Load the lines that earlier agents saved in an existing directory, and append there."""
         with self._lock:
             self._path = directory / _FILE
             for path in (_earlier(self._path), self._path):
@@ -45,11 +45,9 @@ class OutputLog:
                             self._lines.append(_line_of(line))
 
     def add(self, source: str, text: str) -> None:
-        """Add lines.
+        """Add one or more lines of output to the log, with secrets masked.
 
-        Args:
-            source: `program`, or the setting of the step.
-            text: one or more lines.
+        `source` is `program`, or the name of the setting whose command printed the text.
         """
         texts = [masked(line)[:_LINE_CHARS_MAX] for line in text.splitlines() if line.strip()]
         if not texts:
@@ -57,14 +55,14 @@ class OutputLog:
         with self._lock:
             newest = self._lines[-1].id if self._lines else 0
             first = max(newest + 1, unix_ms() * 1000)
-            lines = [OutputLine(id_, source, one) for id_, one in enumerate(texts, first)]
+            lines = [OutputLine(id_, source, line) for id_, line in enumerate(texts, first)]
             self._lines.extend(lines)
             if self._path is not None:
                 with suppress(OSError):
                     _append(self._path, lines)
 
     def newer(self, than: int, count: int) -> tuple[OutputLine, ...]:
-        """Return up to `count` lines, oldest first: those after an id, or the newest for 0."""
+        """Return up to `count` lines after the id `than`, oldest first; for 0, the last lines."""
         with self._lock:
             lines = list(self._lines)
         if not than:
@@ -87,10 +85,10 @@ def _earlier(path: Path) -> Path:
 
 
 def _line_of(text: str) -> OutputLine:
-    """Read a line of the file.
+    """Parse a line of the saved output log.
 
     Raises:
-        ValueError: it is not one.
+        ValueError: The line is malformed.
     """
     at, source, line = text.split(" ", 2)
     since = datetime.fromisoformat(at) - datetime(1970, 1, 1, tzinfo=UTC)

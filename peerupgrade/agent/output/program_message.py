@@ -31,7 +31,7 @@ _AROUND_FRAMES = re.compile(
 
 
 def program_message(output: str) -> str:
-    """Return what a failed program has said, as one short line; "" if it has printed nothing."""
+    """Return the error message in a failed program's output as one short line, or "" if silent."""
     lines = [line.rstrip() for line in output.splitlines() if line.strip()]
     frames = [at for at, line in enumerate(lines) if _FRAME.fullmatch(line)]
     said = _beside_frames(lines, frames[-1]) if frames else []
@@ -49,11 +49,14 @@ def _beside_frames(lines: list[str], last_frame: int) -> list[str]:
 
 
 def _is_message(line: str) -> bool:
-    """False for a frame, for the source code or the details indented below it, and the like."""
+    """Return False for a stack frame, the indented lines below it, and a runtime's boilerplate."""
     return not (line[0].isspace() or _FRAME.fullmatch(line) or _AROUND_FRAMES.fullmatch(line))
 
 
 def and_printed(output: str) -> str:
-    """Return the words that continue "exited with status 1"; "" if nothing was printed."""
+    """Return ` and printed "MESSAGE"` for a failed program's output, or "" if there is none.
+
+    The phrase continues a sentence such as "it exited with status 1".
+    """
     message = program_message(output)
     return f' and printed "{message}"' if message else ""

@@ -17,33 +17,36 @@ _PATIENCE_S = 5.0  # for a slow reader of stderr
 
 
 class Lines:
-    """Splits output into lines, and adds them to the log; `source`: as for `OutputLog.add`."""
+    """Splits a stream of output into lines, and adds them to the agent's output log.
+
+    `source` is `program`, or the name of the setting whose command prints the output.
+    """
 
     def __init__(self, source: str) -> None:
         self._source = source
         self._rest = b""
 
     def add(self, data: bytes) -> None:
-        """Add output, whose last line may be incomplete."""
+        """Log the complete lines in a chunk of output, and keep the rest for the next chunk."""
         *lines, self._rest = (self._rest + data).split(b"\n")
         if len(self._rest) > _CHUNK_BYTES:
             lines, self._rest = [*lines, self._rest], b""
         OUTPUT_LOG.add(self._source, b"\n".join(lines).decode(errors="replace"))
 
     def end(self) -> None:
-        """Add the last line, if nothing has ended it."""
+        """Log the last line of the output, if it did not end with a newline."""
         OUTPUT_LOG.add(self._source, self._rest.decode(errors="replace"))
 
 
 class ProgramOutput:
-    """Output of a long-running program: copied to this process's stderr, with its end kept.
+    """Copies a long-running program's output to stderr and the output log, and keeps its end.
 
     A thread copies it, because stderr may be a pipe with a slow reader.
 
     Attributes:
-        to: write end of the pipe, for the program.
-        source: read end. The program keeps it open, or it would die at its next output (SIGPIPE) if
-            it outlived its agent.
+        to: The write end of the pipe, for the program.
+        source: The read end. The program keeps it open too, or it would die of SIGPIPE at its next
+            output if it outlived its agent.
     """
 
     def __init__(self) -> None:
@@ -55,7 +58,7 @@ class ProgramOutput:
 
     @classmethod
     def adopted(cls, source: int) -> ProgramOutput:
-        """Continue with the pipe of a running program."""
+        """Resume copying the output of a program that an earlier agent started, from its pipe."""
         output = cls()
         os.close(output.source)
         output.source = source
@@ -63,7 +66,7 @@ class ProgramOutput:
         return output
 
     def start(self) -> None:
-        """Start copying; the program has inherited its end of the pipe."""
+        """Start copying the output, once the program has inherited its end of the pipe."""
         os.close(self.to)
         self._copying.start()
 
@@ -79,7 +82,7 @@ class ProgramOutput:
             self._is_closed = True
 
     def hand_over(self) -> int:
-        """Return a descriptor from which the next agent of this process reads the rest.
+        """Return a descriptor from which the agent that replaces this one reads further output.
 
         The program may have closed its output, or just ended: then there is nothing to read.
         """

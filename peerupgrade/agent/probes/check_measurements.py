@@ -23,40 +23,40 @@ _NODE = "{node}"
 
 
 def upgrade_checks(settings: AgentSettings) -> Iterator[tuple[Check, Measure]]:
-    """Yield the checks in the settings.
+    """Yield each `[[checks]]` table of the settings as a check and its measuring function.
 
     Raises:
-        ConfigError: one contradicts itself.
+        ConfigError: The fields of a table contradict each other.
     """
-    for one in settings.checks:
-        sources = [text for text in (one.query, one.url, one.command) if text]
+    for table in settings.checks:
+        sources = [text for text in (table.query, table.url, table.command) if text]
         if len(sources) != 1:
-            raise _wrong(one, f"{len(sources)} things to measure", "give query, url or command")
-        if bool(one.query) != bool(one.prometheus):
-            raise _wrong(one, "only one of query and prometheus", "give both")
-        if one.at_most_times is not None and _NODE not in sources[0]:
-            raise _wrong(one, "at_most_times, but measures all nodes alike", f"use {_NODE} in it")
+            raise _wrong(table, f"{len(sources)} things to measure", "give query, url or command")
+        if bool(table.query) != bool(table.prometheus):
+            raise _wrong(table, "only one of query and prometheus", "give both")
+        if table.at_most_times is not None and _NODE not in sources[0]:
+            raise _wrong(table, "at_most_times, but measures all nodes alike", f"use {_NODE} in it")
         check = Check(
-            name=one.name,
-            at_least=one.at_least,
-            at_most=one.at_most,
-            at_most_times=one.at_most_times,
-            samples=one.samples,
-            interval_s=one.interval_s,
+            name=table.name,
+            at_least=table.at_least,
+            at_most=table.at_most,
+            at_most_times=table.at_most_times,
+            samples=table.samples,
+            interval_s=table.interval_s,
         )
-        yield check, partial(_measure, one, settings)
+        yield check, partial(_measure, table, settings)
 
 
-def _wrong(one: CheckSettings, what: str, hint: str) -> ConfigError:
-    return ConfigError(f"the check {one.name!r} has {what}", hint=hint)
+def _wrong(table: CheckSettings, what: str, hint: str) -> ConfigError:
+    return ConfigError(f"the check {table.name!r} has {what}", hint=hint)
 
 
-async def _measure(one: CheckSettings, settings: AgentSettings, node: str) -> float:
-    if one.query:
-        return await _ask_prometheus(one.prometheus, one.query.replace(_NODE, node))
-    if one.url:
-        return await _success(one.url.replace(_NODE, node), settings.health_timeout_s)
-    return await _run(one, settings.health_timeout_s, node)
+async def _measure(table: CheckSettings, settings: AgentSettings, node: str) -> float:
+    if table.query:
+        return await _ask_prometheus(table.prometheus, table.query.replace(_NODE, node))
+    if table.url:
+        return await _success(table.url.replace(_NODE, node), settings.health_timeout_s)
+    return await _run(table, settings.health_timeout_s, node)
 
 
 async def _success(url: str, timeout_s: float) -> float:
@@ -68,10 +68,10 @@ async def _success(url: str, timeout_s: float) -> float:
     return 1.0
 
 
-async def _run(one: CheckSettings, timeout_s: float, node: str) -> float:
+async def _run(table: CheckSettings, timeout_s: float, node: str) -> float:
 
-    command = one.command.replace(_NODE, node)
-    where = f"the check {one.name}"
+    command = table.command.replace(_NODE, node)
+    where = f"the check {table.name}"
     text = await ask_program(where, command, timeout_s=timeout_s, answer="a number")
     try:
         return float(text)
@@ -80,7 +80,7 @@ async def _run(one: CheckSettings, timeout_s: float, node: str) -> float:
 
 
 class _Data(Struct, rename="camel"):
-    """Result of a query; a series has its labels and its newest value."""
+    """The `data` field in the answer of a Prometheus server to a query."""
 
     result_type: str = ""
     result: Any = ()
@@ -91,18 +91,18 @@ class _Answer(Struct):
 
 
 async def _ask_prometheus(server: str, query: str) -> float:
-    """Return the value of a query that has exactly one."""
+    """Run a Prometheus query, and return its value; fail unless there is exactly one."""
     text = await fetch(f"{server.rstrip('/')}/api/v1/query", query=query)
     try:
         data = msgspec.json.decode(text, type=_Answer).data
         if data.result_type == "scalar":
             return float(data.result[1])
-        found = [float(series["value"][1]) for series in data.result]
+        values = [float(series["value"][1]) for series in data.result]
     except (msgspec.MsgspecError, ValueError, TypeError, LookupError, RecursionError) as error:
         raise UnavailableError("this is not the answer of a Prometheus server") from error
-    if len(found) != 1:
+    if len(values) != 1:
         raise UnavailableError(
-            f"the query has {len(found)} values",
-            hint="combine them, for example with sum()" if found else "there is no data yet",
+            f"the query has {len(values)} values",
+            hint="combine them, for example with sum()" if values else "there is no data yet",
         )
-    return found[0]
+    return values[0]

@@ -39,11 +39,12 @@ _ERROR_BYTES_MAX, _ERROR_CHARS_MAX = 1 << 16, 300
 
 
 class Route(NamedTuple):
-    """The way that a request takes.
+    """Overrides where the HTTP request of a probe is sent, for example to a release under test.
 
     Attributes:
-        target: path of a socket, or host and port, that gets it as plain HTTP; None: see the URL.
-        connect: makes its socket, unless that is a Unix socket.
+        target: The path of a Unix socket, or a host and port, that gets the request as plain HTTP.
+            With None, the URL decides.
+        connect: Creates the TCP socket for the request. It is not used for a Unix socket.
     """
 
     target: str | tuple[str, int] | None = None
@@ -57,7 +58,7 @@ def health_checks(settings: AgentSettings) -> list[HealthCheck]:
     """Make one check for each configured probe.
 
     Raises:
-        ConfigError: an address cannot be used.
+        ConfigError: `health_address` is invalid.
     """
     checks: list[HealthCheck] = []
     if settings.health_url:
@@ -72,7 +73,9 @@ def health_checks(settings: AgentSettings) -> list[HealthCheck]:
 def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[HealthCheck]:
     """Make a check that reports restarts of a program that the agent does not run.
 
-    Probes miss a short restart. It leaves a trace, though: the probed port has a new socket.
+    Health probes can miss a short restart. It leaves a trace, though: the probed port has a new
+    listening socket. The list is empty if the agent runs the program, or if no local port is
+    probed.
     """
     addresses = [(urlsplit(settings.health_url).hostname or "", port_of(settings.health_url))]
     if settings.health_address:
@@ -91,13 +94,13 @@ def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[
 
 def _listeners(port: int) -> set[str]:
     """Return the inodes of the sockets that listen on a port; none without Linux."""
-    found = set[str]()
+    inodes = set[str]()
     for name in ("tcp", "tcp6"):
         with suppress(OSError), Path("/proc/net", name).open() as table:
             # Listening sockets come first, and a busy server has very many others.
             rows = takewhile(lambda row: row[3] == _LISTENS, map(str.split, islice(table, 1, None)))
-            found |= {row[9] for row in rows if row[1].endswith(f":{port:04X}")}
-    return found
+            inodes |= {row[9] for row in rows if row[1].endswith(f":{port:04X}")}
+    return inodes
 
 
 def running_version(settings: AgentSettings) -> Callable[[], Awaitable[str]] | None:
@@ -112,7 +115,7 @@ def running_version(settings: AgentSettings) -> Callable[[], Awaitable[str]] | N
 
 
 def probing(settings: AgentSettings) -> Probing:
-    """Interval and thresholds of the probes."""
+    """Collect the intervals and thresholds of the health probes from the settings."""
     return Probing(
         interval_s=settings.health_interval_s,
         timeout_s=settings.health_timeout_s,
@@ -127,20 +130,18 @@ def probing(settings: AgentSettings) -> Probing:
 
 def port_of(url: str) -> int | None:
     """Return the port that a request for a URL connects to."""
-    parts = urlsplit(url)
-    return parts.port or _PORTS.get(parts.scheme)
+    split_url = urlsplit(url)
+    return split_url.port or _PORTS.get(split_url.scheme)
 
 
 async def check_url(url: str, *, timeout_s: float | None = None, route: Route = _DIRECT) -> None:
-    """Check that a URL answers with a good status; its text may be endless.
+    """Check that a URL answers with a status from 200 to 399.
 
-    Args:
-        url: to ask.
-        timeout_s: limit for the answer.
-        route: that the request takes.
+    The body is not read, because it may be endless. `route` can send the request to another socket
+    than the URL names.
 
     Raises:
-        UnavailableError: there was no answer in time, or an error status.
+        UnavailableError: There was no answer in time, or an error status.
     """
     async with _answer_of(url, timeout_s=timeout_s, route=route) as answer:
         if answer.status not in _HEALTHY:
@@ -148,18 +149,18 @@ async def check_url(url: str, *, timeout_s: float | None = None, route: Route = 
 
 
 async def fetch(url: str, **parameters: str) -> str:
-    """Fetch the text at a URL; `parameters` are added to it.
+    """Return the text at a URL, which is requested with `parameters` as its query string.
 
     Raises:
-        UnavailableError: the connection failed, or there was an error status.
-        ConfigError: the text is too long.
+        UnavailableError: The connection failed, or there was an error status.
+        ConfigError: The text is too long.
     """
     async with _answer_of(url, parameters) as answer:
-        parts = answer.content.iter_any()
+        chunks = answer.content.iter_any()
         if answer.status not in _HEALTHY:
-            raise _refusal(url, answer, await bounded.beginning(parts, _ERROR_BYTES_MAX))
+            raise _refusal(url, answer, await bounded.beginning(chunks, _ERROR_BYTES_MAX))
         try:
-            return decode(await bounded.joined(parts, _ANSWER_BYTES_MAX), "replace")
+            return decode(await bounded.joined(chunks, _ANSWER_BYTES_MAX), "replace")
         except bounded.TooLargeError:
             raise ConfigError(
                 f"{url} returned more than {_ANSWER_BYTES_MAX:,} bytes",
@@ -168,11 +169,11 @@ async def fetch(url: str, **parameters: str) -> str:
 
 
 def _refusal(url: str, answer: ClientResponse, body: bytes = b"") -> UnavailableError:
-    """Describe an error status. Prometheus names the mistake of a query in the field `error`."""
+    """Build the error for a bad HTTP status, with the explanation that Prometheus may send."""
     said = ""
     with suppress(ValueError, RecursionError):
-        found = msgspec.json.decode(body)
-        said = str(found.get("error") or "") if isinstance(found, dict) else ""
+        decoded = msgspec.json.decode(body)
+        said = str(decoded.get("error") or "") if isinstance(decoded, dict) else ""
     return UnavailableError(
         f"{url} returned status {answer.status}", hint=masked(said)[:_ERROR_CHARS_MAX]
     )
@@ -190,11 +191,11 @@ async def _answer_of(
 
     asked, headers = url, {}
     if route.target is not None:  # as a proxy would pass it on
-        parts = urlsplit(url)
-        user, at, headers["Host"] = parts.netloc.rpartition("@")
+        split_url = urlsplit(url)
+        user, at, headers["Host"] = split_url.netloc.rpartition("@")
         host, port = ("localhost", 80) if isinstance(route.target, str) else route.target
         place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        asked = parts._replace(scheme="http", netloc=user + at + place).geturl()
+        asked = split_url._replace(scheme="http", netloc=user + at + place).geturl()
     connector = (
         aiohttp.UnixConnector(route.target)
         if isinstance(route.target, str)
@@ -225,10 +226,14 @@ async def _version_at(url: str) -> str:
 async def version_by(
     setting: str, command: str, timeout_s: float, variables: Mapping[str, str] | None = None
 ) -> str:
-    """Run a command that prints a version; `setting`: its name.
+    """Run a command, and return the version that it prints.
+
+    `setting` is the name of the command's setting, for error messages.
 
     Raises:
-        ConfigError: it cannot be run, failed, or printed something else.
+        ProgramError: The command cannot be started, failed, or printed nothing.
+        TimeLimitError: The command timed out.
+        ConfigError: Its output is not a version.
     """
     text = await ask_program(
         setting, command, timeout_s=timeout_s, variables=variables, answer="the version"
@@ -240,8 +245,8 @@ def _version_in(text: str, where: str) -> str:
     """Read a version from plain text or from a JSON object with the key `version`."""
     version: object = plain(text)
     with suppress(msgspec.DecodeError, RecursionError):
-        found = msgspec.json.decode(text)
-        version = found.get("version") if isinstance(found, dict) else version
+        decoded = msgspec.json.decode(text)
+        version = decoded.get("version") if isinstance(decoded, dict) else version
     if not isinstance(version, str) or not version or "\n" in version:
         raise ConfigError(
             f"{where} returned {text[:60]!r} instead of a version",
@@ -259,5 +264,5 @@ async def _check_address(host: str, port: int) -> None:
 
 
 async def check_command(command: str, timeout_s: float) -> None:
-    """Run a `health_command`, and raise ConfigError if it fails."""
+    """Run a `health_command`; raise `ProgramError` if it fails, `TimeLimitError` if it hangs."""
     await ask_program("health_command", command, timeout_s=timeout_s)

@@ -15,14 +15,13 @@ _COMMAND_TIMEOUT_S = 10.0
 
 
 async def read_installed(configuration: Configuration, by_steps: ReadVersion | None) -> str:
-    """Read the installed version as text.
+    """Return the installed version, from a command, a package or the settings themselves.
 
-    Args:
-        configuration: may name a command or a package, or give the version itself.
-        by_steps: reads the version if the configuration has none of these.
+    If the configuration has none of these, `by_steps` is asked, which built-in steps such as pip
+    provide.
 
     Raises:
-        ConfigError: the version cannot be read.
+        ConfigError: The version cannot be read.
     """
     agent, given = configuration.agent, configuration.node.get("installed", "")
     if agent.installed_command:
@@ -42,8 +41,8 @@ async def read_installed(configuration: Configuration, by_steps: ReadVersion | N
 
 async def _of_steps(read: ReadVersion) -> str:
     try:
-        found = read()
-        return await found if inspect.isawaitable(found) else found
+        version = read()
+        return await version if inspect.isawaitable(version) else version
     except PeerUpgradeError:
         raise
     except Exception as error:  # third-party steps may raise anything

@@ -21,10 +21,10 @@ _TIMEOUT_S = 10.0
 
 
 async def lowest_supported_by(command: str, version: str) -> str:
-    """Return the lowest version that a release supports.
+    """Run `lowest_supported_command`, and return the lowest version that a release supports.
 
     Raises:
-        ConfigError: the command failed, or printed something else than a version.
+        ConfigError: The command failed, or did not print a version.
     """
     return await version_by(
         "lowest_supported_command",
@@ -40,9 +40,11 @@ def with_support_check(
     scheme: Callable[[], Scheme],
     record: Callable[[], ClusterRecord | None],
 ) -> RunStep:
-    """Extend the prepare step, so that no node is drained for a release that could not return.
+    """Wrap the prepare step of an upgrade, so that it fails for a release that could not join.
 
-    The command may know a release only once it is downloaded, so the plan cannot always tell.
+    A release cannot join if it no longer supports the cluster's acting version or data version, and
+    no node should be drained for it. The command may know a release only once it is downloaded, so
+    the plan of the upgrade cannot always tell.
     """
 
     async def run(context: TurnContext) -> str | None:

@@ -1,4 +1,4 @@
-"""Decides whether a release that runs beside the serving one may get its clients.
+"""Checks a new release that runs beside the serving one, before it gets any clients.
 
 Theory of operation: a process that stays alive may still ignore its sockets, for example behind a
 start script. So the new release must accept a connection at each of them, and pass the probes that
@@ -32,7 +32,7 @@ _RETRY_S = 0.5  # between probes of a program that starts
 
 
 def warn_of_late_probes(settings: AgentSettings) -> None:
-    """Tell the operator if the only probe cannot keep a broken release from the clients."""
+    """Log a warning if the only health probe can reach a new release only after clients do."""
     is_only_probe = settings.health_command and not (settings.health_url or settings.version_url)
     if settings.run_listen and is_only_probe and not _command_for_new_release(settings):
         log.warning(
@@ -42,21 +42,22 @@ def warn_of_late_probes(settings: AgentSettings) -> None:
 
 
 def _command_for_new_release(settings: AgentSettings) -> str:
-    """Return `health_command` with the paths of the new sockets; "" if it names no socket."""
+    """Return `health_command`, aimed at the new release's Unix sockets; "" if it names none."""
     command = settings.health_command
     for name in {Path(address).name for address in settings.run_listen if is_path(address)}:
         named = rf"(?<![\w.-]){re.escape(name)}(?![\w.-])"
-        command = re.sub(named, lambda found: temporary_path(found[0]), command)
+        command = re.sub(named, lambda match: temporary_path(match[0]), command)
     return "" if command == settings.health_command else command
 
 
 class TakeoverProbes:
-    """Probes a release that only the agent can reach.
+    """Probes a new release that runs beside the serving one and has no clients yet.
 
     Args:
-        settings: with the probes.
-        sockets: of the release.
-        why_unused: explains why the release may not accept connections at an address.
+        settings: The settings that define the health probes.
+        sockets: The listening sockets of the new release.
+        why_unused: Returns a message that explains why the release might not be accepting
+            connections at an address.
     """
 
     def __init__(
@@ -71,10 +72,12 @@ class TakeoverProbes:
         self._failure = "it has just been started"
 
     async def until_passed(self, report_wait: Callable[[str], None]) -> None:
-        """Wait until the release may take over; `report_wait` is told if it ignores a socket.
+        """Wait until the new release accepts connections and passes its health probes.
+
+        `report_wait` gets an explanation while the release ignores one of its sockets.
 
         Raises:
-            UnavailableError: it is not healthy within `step_timeout_s`.
+            UnavailableError: The release is not healthy within `step_timeout_s`.
         """
         settings = self._settings
         try:
@@ -126,7 +129,11 @@ class TakeoverProbes:
             )
 
     async def _passes_at(self, url: str, address: str) -> bool:
-        """Send a request to one socket; False if it fails alike for both releases."""
+        """Probe the new release at one socket, and return True if it passes.
+
+        Return False if the serving release fails in the same way, so that the probe proves nothing.
+        Raise `UnavailableError` for any other failure.
+        """
         public = self._sockets.target(address)
         own = temporary_path(address) if is_path(address) else public
         try:

@@ -1,4 +1,4 @@
-"""Replaces the agent by its next release in the same process, while its program goes on.
+"""Replaces the agent by its next release in the same process, while its program keeps running.
 
 Theory of operation: `exec` keeps the process id, so the program keeps its parent, its sockets and
 its requests. The old agent disconnects without leaving the cluster, and describes the program in an
@@ -53,16 +53,17 @@ _PAUSE_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class RunningProgram:
-    """A program that goes on while its agent is replaced.
+    """Describes a program that keeps running while its agent is replaced.
 
     Attributes:
-        pid: process id.
-        versions: installed and lowest supported version that it runs.
-        output_fd: read end of the pipe with its output.
-        until_s: end of the node's lease, by the clock of `BoottimeClock`; 0: it has none.
-        stop_signal: that stops it.
-        sockets: listening sockets that it has from its agent, by address.
-        mark: name of its `Descendants`; empty from a release that has only one.
+        pid: The id of the program's process.
+        versions: The installed and the lowest supported version of the running release.
+        output_fd: The read end of the pipe with the program's output.
+        until_s: When the node's lease ends, on the `BoottimeClock`, or 0 if it has no lease.
+        stop_signal: The signal that asks the program to stop.
+        sockets: The listening sockets that the agent has given to the program, by address.
+        mark: The name by which `Descendants` finds the program's processes. Older agents, which use
+            only one name, leave it empty.
     """
 
     pid: int
@@ -76,15 +77,17 @@ class RunningProgram:
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """What an agent passes to the next one.
+    """The state that an agent passes to the agent that replaces it in the same process.
 
     Attributes:
-        listen: address of its HTTP interface.
-        program: that it runs.
-        store_fd: keeps an embedded store running until the next agent uses it; -1: there is none.
-        node: cluster, name and state directory, which only a restart can change; empty: unknown.
-        held: the addresses in the settings that the agent listens on.
-        signals_fd: pipe with the signals that came during `exec`; -1: there is none.
+        listen: The address of the HTTP interface.
+        program: The running program, if there is one.
+        store_fd: A descriptor that keeps an embedded store running until the next agent uses it, or
+            -1.
+        node: The cluster, name and state directory, which only a restart can change. It is empty if
+            they are unknown.
+        held: The addresses in the settings on which the agent listens.
+        signals_fd: A pipe with the signals that arrived during `exec`, or -1.
     """
 
     listen: str = ""
@@ -106,17 +109,21 @@ def received_handover() -> Handover:
 
 
 async def check_next_agent(handover: Handover) -> bool:
-    """Start the installed release with `--check`, because the program would die with a bad one.
+    """Check that the installed release of peerupgrade accepts the settings, with `--check`.
+
+    This comes before the agent is replaced, because the program would die with an agent that cannot
+    start.
 
     Args:
-        handover: describes this agent; no program and no descriptors.
+        handover: A description of this agent, without its program and descriptors.
 
     Returns:
-        Whether it releases SIGTERM and SIGINT if they are held back. Otherwise it would never
-        receive them.
+        Whether that release unblocks SIGTERM and SIGINT at its start. If not, they must not be
+        blocked during the replacement, or it would never receive them.
 
     Raises:
-        ConfigError: it does not accept the settings.
+        ProgramError: The release rejects the settings.
+        TimeLimitError: The check takes too long.
     """
     checking = await asyncio.create_subprocess_exec(
         *_command(),
@@ -129,8 +136,8 @@ async def check_next_agent(handover: Handover) -> bool:
     try:
         async with asyncio.timeout(_CHECK_S):
             assert checking.stdout is not None
-            parts = _parts(checking.stdout)
-            output = await bounded.joined(parts, bounded.FILE_BYTES_MAX)
+            chunks = _parts(checking.stdout)
+            output = await bounded.joined(chunks, bounded.FILE_BYTES_MAX)
             await checking.wait()
     except bounded.TooLargeError as error:
         with suppress(ProcessLookupError):
@@ -154,7 +161,10 @@ async def _parts(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
 
 
 def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoReturn:
-    """Replace this process by the installed release; `variables`: added to its environment."""
+    """Replace this process by the installed release of peerupgrade, and pass it the handover.
+
+    `variables` are added to its environment.
+    """
     program = handover.program
     kept = () if program is None else (program.output_fd, *program.sockets.values())
     for fd in (*kept, handover.store_fd, handover.signals_fd):
@@ -172,10 +182,11 @@ def _command() -> list[str]:
 
 
 def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[str, str]) -> None:
-    """Start this release once more after a pause, because its program runs and must go on.
+    """Retry the failed start of an agent that has inherited a running program.
 
-    Returns:
-        Only if the program has ended: a signal asked for that, or the lease of the node is over.
+    Exiting would kill the program, so the process pauses and then executes the agent again. The
+    function returns only after it has stopped the program, because a signal asked for that or the
+    node's lease is ending.
     """
     program = handover.program
     assert program is not None
@@ -193,10 +204,13 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
 
 
 async def _may_go_on(program: RunningProgram) -> bool:
-    """Wait before the next attempt; end the program if it has to stop."""
+    """Pause before the agent's next attempt to start, and return whether to make it.
+
+    After a signal, or if the node's lease ends first, stop the program and return False.
+    """
     loop = asyncio.get_running_loop()
     stopped = loop.create_future()
-    for number in STOPS + REQUESTS:  # threads of the failed start do not hold requests back
+    for number in STOPS + REQUESTS:  # threads left by the failed start do not block these signals
         catch_signal(number, stopped.cancel)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPS)
     lease_s = program.until_s - BoottimeClock().now_s() if program.until_s else inf
@@ -213,15 +227,16 @@ async def _may_go_on(program: RunningProgram) -> bool:
 
 
 class AdoptedProcess:
-    """A process that an earlier agent has started; the methods are those of asyncio."""
+    """A process that an earlier agent started, with the interface of an asyncio subprocess."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
 
     async def wait(self) -> int:
-        """Wait for the exit status; if negative, the signal that killed it.
+        """Wait for the process to end; return its exit status, or the negated killing signal.
 
-        If the program ended during the replacement, only the earlier agent has learned the status.
+        The result is `UNKNOWN_STATUS` if the process ended during the replacement of the agent, or
+        if it is the child of an agent that was killed.
         """
         loop = asyncio.get_running_loop()
         ended = loop.create_future()
@@ -239,18 +254,19 @@ class AdoptedProcess:
         return int(await ended)
 
     def send_signal(self, number: int) -> None:
-        """Send a signal."""
+        """Send a signal to the adopted process."""
         os.kill(self.pid, number)
 
 
 class LeftRunning(msgspec.Struct, frozen=True):
-    """A running program.
+    """The saved description of a running program, by which the next agent finds it after a crash.
 
     Attributes:
-        pid: process id.
-        created_s: start of the process, which tells it from a later one with the same id.
-        command: hash of its command, which may contain secrets.
-        versions: installed and lowest supported version that it runs.
+        pid: The id of the program's process.
+        created_s: The start time of the process, which distinguishes it from a later one with the
+            same id.
+        command: A hash of the command, which itself may contain secrets.
+        versions: The installed and the lowest supported version of the running release.
     """
 
     pid: int
@@ -259,10 +275,10 @@ class LeftRunning(msgspec.Struct, frozen=True):
     versions: tuple[str, str]
 
     def open_output(self) -> int:
-        """Open the pipe that the program writes to, or nothing if that is not possible.
+        """Reopen the pipe with the program's output, and return its descriptor.
 
-        The pipe has lost its reader with the agent. Linux lets the user of the program open it
-        again.
+        The pipe lost its reader when the earlier agent died. Linux lets the program's user open it
+        again through /proc. If that fails, the descriptor is that of /dev/null.
         """
         with suppress(OSError):
             output = os.open(f"/proc/{self.pid}/fd/1", os.O_RDONLY | os.O_NONBLOCK)
@@ -275,14 +291,17 @@ class LeftRunning(msgspec.Struct, frozen=True):
 
 
 def write_left_running(record: Path, pid: int, command: str, versions: tuple[str, str]) -> None:
-    """Describe a program that was started; without the file, the next agent restarts it."""
+    """Save a description of the started program, so that a later agent can adopt it.
+
+    Errors are ignored: without the file, that agent restarts the program instead.
+    """
     with suppress(OSError, psutil.NoSuchProcess):
         created_s = psutil.Process(pid).create_time()
         record.write_bytes(msgspec.json.encode(LeftRunning(pid, created_s, command, versions)))
 
 
 def read_left_running(record: Path) -> LeftRunning | None:
-    """Return the program that a file describes, if it still runs."""
+    """Return the program that an earlier agent described in a file, or None if it has ended."""
     with suppress(OSError, msgspec.DecodeError, psutil.NoSuchProcess):
         left = msgspec.json.decode(bounded.file_bytes(record), type=LeftRunning)
         process = psutil.Process(left.pid)

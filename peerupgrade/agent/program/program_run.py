@@ -36,21 +36,24 @@ _VERSION = "{version}"
 
 
 class UnstoppableError(ProgramError):
-    """When: a program belongs to another user. State after: it runs. What to do: end it as root."""
+    """When: the program cannot be stopped, because it belongs to another user.
+
+    State after: it still runs. What to do: end it as root.
+    """
 
 
 @dataclass(slots=True, eq=False)
 class ProgramRun:
-    """One run of the program.
+    """One run of the agent's program, from its start to its exit.
 
     Attributes:
-        where: names its command in messages.
-        process: its first process.
-        versions: installed and lowest supported version that it runs.
-        output: what it prints.
-        descendants: finds all its processes.
-        sockets: that it has from the agent; None: it opens its own.
-        exited: ends with the exit status.
+        where: How messages name the program.
+        process: The process that the agent started.
+        versions: The installed and the lowest supported version of the running release.
+        output: Copies what the program prints.
+        descendants: Finds all processes of the program.
+        sockets: The listening sockets that the agent gave it, or None if it opens its own.
+        exited: A task whose result is the exit status.
     """
 
     where: str
@@ -65,9 +68,9 @@ class ProgramRun:
         self.exited = asyncio.get_running_loop().create_task(self.process.wait())
 
     async def clean_up(self, stop_signal: int, stop_s: float) -> str:
-        """End what the program has left running after its exit, and say how it exited.
+        """After the program has exited, end its leftover processes and describe the exit.
 
-        A process that is left would block the next start.
+        A leftover process could block the next start, for example by holding a port.
         """
         status = self.exited.result()
         how = exit_words(status)
@@ -77,14 +80,14 @@ class ProgramRun:
         return how
 
     async def end(self, stop_signal: int, stop_s: float) -> str:
-        """Stop the program, then its descendants, and say how it ended.
+        """Stop the program, then its descendants, and return a phrase that says how it ended.
 
         Args:
-            stop_signal: lets it finish.
-            stop_s: time limit, after which all are killed.
+            stop_signal: The signal that asks the processes to finish.
+            stop_s: The time after which all of them are killed.
 
         Raises:
-            UnstoppableError: it runs on.
+            UnstoppableError: The program belongs to another user, and keeps running.
         """
         loop, pid = asyncio.get_running_loop(), self.process.pid
         deadline_s = loop.time() + stop_s
@@ -102,7 +105,7 @@ class ProgramRun:
         return exit_words(await self.exited) if done else f"was killed after {stop_s:g} s"
 
     async def why_unused(self, address: str) -> str:
-        """Say that the program does not accept connections at an address, and the likely cause."""
+        """Return a message on why the program may not be accepting connections at an address."""
         fact = f"it has not accepted a connection at {address} yet"
         with suppress(psutil.Error):
             first = psutil.Process(self.process.pid)
@@ -114,7 +117,7 @@ class ProgramRun:
         return f"{fact}; it must use the sockets of run_listen, as file descriptors from 3 on"
 
     async def warn_if_unused(self, settings: AgentSettings) -> None:
-        """Log it if a program that has started alone ignores a socket, at which clients hang."""
+        """Warn if the program ignores a socket from the agent, at which clients would hang."""
         assert self.sockets is not None
         await asyncio.sleep(settings.healthy_after_s)
         for address in self.sockets.descriptors:
@@ -125,15 +128,15 @@ class ProgramRun:
     async def until_healthy(
         self, settings: AgentSettings, earlier: str, report_wait: Callable[[str], None]
     ) -> None:
-        """Wait until the program is healthy, while nobody else can reach its sockets.
+        """Wait until a new release is healthy, while only the agent can reach its sockets.
 
         Args:
-            settings: of the health of the program.
-            earlier: the version that serves meanwhile, for the message.
-            report_wait: as in `TurnContext`.
+            settings: The settings that define the health probes.
+            earlier: The version that serves meanwhile, for the error message.
+            report_wait: Shows operators what the upgrade is waiting for.
 
         Raises:
-            ConfigError: it has ended, or is not healthy in time.
+            ProgramError: The new release has exited, or is not healthy in time.
         """
         assert self.sockets is not None
         probes = TakeoverProbes(settings, self.sockets, self.why_unused)
@@ -157,16 +160,17 @@ class ProgramStarter:
     """Starts the program of one node.
 
     Args:
-        settings: with `run`; `{version}` in the command is the installed version.
-        node: names the node on this machine. The next agent finds by it what this one has started.
+        settings: The settings with the command `run`, in which `{version}` stands for the installed
+            version.
+        node: A path that identifies the node on this machine. A later agent uses it to find the
+            processes that this one has started.
 
     Attributes:
-        command: the hash of the command, because it may contain secrets.
-        settings: as given.
-        stop_signal: that stops it.
+        command: A hash of the command, which itself may contain secrets.
+        stop_signal: The signal that asks the program to stop.
 
     Raises:
-        ConfigError: the command cannot be used.
+        ConfigError: The command is invalid.
     """
 
     def __init__(self, settings: AgentSettings, node: Path) -> None:
@@ -178,17 +182,20 @@ class ProgramStarter:
         self.stop_signal = signal.Signals[settings.run_stop_signal]
         name = f"program-{sha256(bytes(node.absolute())).hexdigest()[:16]}"
         self._marks = Descendants(name), Descendants(f"{name}-beside")
-        self._sockets: ListeningSockets | None = None  # kept after a crash: clients wait
+        # The sockets stay open after a crash, so that clients wait instead of being refused.
+        self._sockets: ListeningSockets | None = None
         warn_of_late_probes(settings)
 
     def where(self, version: str) -> str:
-        """Name the program in messages, by the command with which this version is started."""
+        """Return how messages name the program: by the command that starts the given version."""
         return command_label("the program", self.settings.run.replace(_VERSION, version))
 
     def adopt(self, found: RunningProgram) -> ProgramRun:
-        """Continue with a program that an earlier agent has started."""
+        """Take responsibility for a running program that an earlier agent has started."""
         self._sockets = ListeningSockets.inherited(found.sockets) if found.sockets else None
-        mark = next((one for one in self._marks if one.name == found.mark), self._marks[0])
+        mark = next(
+            (candidate for candidate in self._marks if candidate.name == found.mark), self._marks[0]
+        )
         process, output = AdoptedProcess(found.pid), ProgramOutput.adopted(found.output_fd)
         where = self.where(found.versions[0])
         return ProgramRun(where, process, found.versions, output, mark, self._sockets)
@@ -199,17 +206,19 @@ class ProgramStarter:
         variables: Mapping[str, str],
         beside: ProgramRun | None = None,
     ) -> ProgramRun:
-        """Start the program.
+        """Start the program, after ending any processes that a killed agent has left behind.
 
         Args:
-            versions: as for `ProgramRun`.
-            variables: added to its environment.
-            beside: an earlier run that goes on, and gets all connections until `use`.
+            versions: The installed and the lowest supported version of the release to start.
+            variables: Additional environment variables.
+            beside: An earlier run that keeps running. It gets all connections until `use` is called
+                with the new run.
 
         Raises:
-            ConfigError: it cannot be run, or an address is taken.
+            ProgramError: The program cannot be started.
+            ConfigError: A file that it needs is missing, or an address is taken.
         """
-        unused = [one for one in self._marks if beside is None or one is not beside.descendants]
+        unused = [mark for mark in self._marks if beside is None or mark is not beside.descendants]
         for mark in unused:  # what a killed agent has left running
             await mark.end(grace_s=self.settings.run_stop_s, stop_signal=self.stop_signal)
         sockets = self._sockets
@@ -243,22 +252,22 @@ class ProgramStarter:
         return run
 
     def use(self, run: ProgramRun) -> None:
-        """Give a run all new connections."""
+        """Send all new connections to this run of the program, instead of the previous one."""
         assert run.sockets is not None
         run.sockets.take_over()
         self._sockets = run.sockets
 
     async def end(self, run: ProgramRun) -> str:
-        """Stop a run, as `ProgramRun.end` does."""
+        """Stop a run of the program with the configured signal and time limit; say how it ended."""
         return await run.end(self.stop_signal, self.settings.run_stop_s)
 
     def close(self) -> None:
-        """Refuse connections until the next start."""
+        """Close the program's listening sockets, so that clients are refused until it starts."""
         if self._sockets is not None:
             self._sockets.close()
             self._sockets = None
 
     def kill(self) -> None:
-        """Kill everything that was started, without waiting."""
+        """Kill all processes of the program, without waiting for them to end."""
         for mark in self._marks:
             mark.kill()

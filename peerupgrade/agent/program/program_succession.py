@@ -1,9 +1,9 @@
 """Lets a new release of the running program take over without a pause.
 
-Theory of operation: the new release starts beside the earlier one, with sockets that nothing leads
-to. Once it is healthy, it gets all new connections. The earlier one accepts what is waiting for it,
-is told to stop, and finishes its requests. If the new one does not become healthy, it is ended, and
-the earlier one has served all the time.
+Theory of operation: the new release starts beside the earlier one, with sockets that no client
+reaches. Once it is healthy, it gets all new connections. The earlier release accepts the
+connections already queued for it, is told to stop, and finishes its requests. If the new release
+does not become healthy, it is ended, and the earlier one has served all the time.
 """
 
 from __future__ import annotations
@@ -15,11 +15,10 @@ from peerupgrade.agent.program.program_run import ProgramRun, ProgramStarter
 
 
 class Succession:
-    """Replaces running programs.
+    """Replaces the running program by a new release without refusing a connection.
 
-    Args:
-        starter: of the program.
-        report: gets a sentence about each release that has ended.
+    `report` is called for each release that has been stopped, with a short detail for the event
+    stream and a sentence for the log.
     """
 
     def __init__(self, starter: ProgramStarter, report: Callable[[str, str], None]) -> None:
@@ -37,20 +36,20 @@ class Succession:
         take_over: Callable[[ProgramRun], None],
         report_wait: Callable[[str], None],
     ) -> bool:
-        """Replace a running program.
+        """Start a new release beside the running one, and switch over once it is healthy.
 
         Args:
-            old: the program.
-            versions: as for `ProgramRun`, of the one that replaces it.
-            variables: added to its environment.
-            take_over: is called with it as soon as it gets all new connections.
-            report_wait: as in `TurnContext`.
+            old: The run that serves now.
+            versions: The installed and the lowest supported version of the new release.
+            variables: Additional environment variables for the new release.
+            take_over: Is called with the new run as soon as that gets all new connections.
+            report_wait: Shows operators what the upgrade is waiting for.
 
         Returns:
-            False if the earlier one has ended before, so that nothing serves.
+            True after the switch. False if the old run ended before it, so that nothing serves.
 
         Raises:
-            ConfigError: the new one does not become healthy; the earlier one goes on.
+            ProgramError: The new release does not become healthy. The old one keeps serving.
         """
         self._alone.clear()
         last = None
@@ -75,11 +74,11 @@ class Succession:
         return True
 
     async def until_alone(self) -> None:
-        """Wait until not more than one release runs."""
+        """Wait until at most one release of the program is running."""
         await self._alone.wait()
 
     async def _end(self, run: ProgramRun | None, *, served: bool) -> None:
-        """End the release that gets no new connections."""
+        """Stop the release that is no longer needed, after it has accepted queued connections."""
         try:
             if run is None or run.sockets is None:
                 return

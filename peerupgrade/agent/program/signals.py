@@ -1,10 +1,12 @@
 """The signals that an agent handles.
 
-By default they end a process. So a starting agent holds requests back until it can handle them, and
-an agent that is replaced holds back all of them.
+By default these signals end a process. So a starting agent blocks SIGHUP and SIGUSR2 (`REQUESTS`)
+until it can handle them, and an agent that is being replaced blocks SIGTERM and SIGINT (`STOPS`),
+too.
 
-Only the main thread can hold a signal back across `exec`, but the kernel then gives the signal to
-another thread. Those threads write its number into a pipe, from which the main thread takes it.
+Only the main thread can keep a signal blocked across `exec`, but the kernel then delivers the
+signal to another thread. Those threads write its number into a pipe, from which the main thread
+takes it.
 """
 
 import asyncio
@@ -21,7 +23,7 @@ _HANDLED_S = 0.01  # the event loop needs a few rounds for signals that it has r
 
 
 def catch_signal(number: signal.Signals, handle: Callable[[], object]) -> None:
-    """Handle a signal in the running event loop; while it is held back, let it wait instead."""
+    """Call `handle` in the event loop for a signal; while it is blocked, keep it pending."""
 
     def received() -> None:
         if number in signal.pthread_sigmask(signal.SIG_BLOCK, ()):
@@ -33,18 +35,18 @@ def catch_signal(number: signal.Signals, handle: Callable[[], object]) -> None:
 
 
 def hold_requests() -> None:
-    """Let requests wait until `release_signals`."""
+    """Block SIGHUP and SIGUSR2, so that they stay pending until `release_signals`."""
     signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS)
 
 
 async def hold_signals(*, stops: bool) -> int:
-    """Let caught signals wait, also while `exec` loads another program into this process.
+    """Block the agent's signals, so that they stay pending while `exec` replaces the agent.
 
     Args:
-        stops: SIGTERM and SIGINT, too. Otherwise they end the process immediately.
+        stops: Whether to block SIGTERM and SIGINT, too. Otherwise they end the process immediately.
 
     Returns:
-        The pipe for `collect_signals`.
+        The read end of a pipe with the signals that other threads receive, for `collect_signals`.
     """
     signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS + STOPS if stops else REQUESTS)
     if not stops:
@@ -59,7 +61,7 @@ async def hold_signals(*, stops: bool) -> int:
 
 
 def collect_signals(pipe: int) -> None:
-    """Let the signals that other threads have received wait in this one."""
+    """Raise the signals that other threads noted in a pipe again, so that they are pending here."""
     with suppress(BlockingIOError):
         for number in os.read(pipe, 4096):
             if number in REQUESTS + STOPS:
@@ -67,7 +69,7 @@ def collect_signals(pipe: int) -> None:
 
 
 def release_signals() -> None:
-    """Deliver the signals that wait, and all later ones."""
+    """Unblock the agent's signals, which delivers those that are pending."""
     signal.pthread_sigmask(signal.SIG_UNBLOCK, REQUESTS + STOPS)
 
 

@@ -65,20 +65,21 @@ _SETTLE_S = 1.0  # a program that exits sooner after a restart has failed to sta
 
 
 class Supervisor:
-    """Runs one program.
+    """Keeps the program running while its node may serve, and restarts it for upgrades.
 
     Args:
-        adopted: the program that an earlier agent of this process has started, if it runs.
-        settings: `run`, how long the program may take to stop and to restart, and when it counts as
-            healthy. `{version}` in the command is the installed version.
-        acting_file: file that contains the acting version, written before the node confirms it.
-        read_installed: reads the installed and the lowest supported version.
+        settings: The command `run`, its time limits, and when the program counts as healthy.
+            `{version}` in the command is the installed version.
+        acting_file: The file from which the program reads the acting version. It is written before
+            the node confirms that version.
+        read_installed: Reads the installed and the lowest supported version.
+        adopted: The running program that an earlier agent in this process started, if any.
 
     Attributes:
-        task: runs until the program was stopped; it fails only because of an internal error.
+        task: The supervising task. It runs until `stop`, and fails only after an internal error.
 
     Raises:
-        ConfigError: the command cannot be used.
+        ConfigError: The command is invalid.
     """
 
     def __init__(
@@ -97,8 +98,8 @@ class Supervisor:
         self._run: ProgramRun | None = None
         self.succession = Succession(self._starter, self._log)
         self._is_starting = False  # a version was chosen, and its process is not there yet
-        self._record = acting_file.with_name("program")  # describes it for the next agent
-        self._adopted = adopted  # until the node operates
+        self._record = acting_file.with_name("program")  # describes the program for the next agent
+        self._adopted = adopted  # reset once the node operates
         self._versions = adopted.versions if adopted else None  # of the running program
         self._acting: str | None = None  # as last written to the file
         self._told: str | None = None  # the acting version that the running program knows
@@ -117,11 +118,9 @@ class Supervisor:
     # --- life -------------------------------------------------------------------------------------
 
     def start(self, node: AgentNode, url: str) -> None:
-        """Start supervising the program.
+        """Start supervising the program of a node that has been started.
 
-        Args:
-            node: the started node.
-            url: URL of its HTTP interface; "" if it has none.
+        `url` is the address of the node's HTTP interface, or "" if it has none.
         """
         self._node, self._url = node, url
         if node.acting is not None:
@@ -144,7 +143,10 @@ class Supervisor:
         await self.succession.until_alone()
 
     def hand_over(self, until_s: float) -> RunningProgram | None:
-        """Describe the running program for the next agent; see `RunningProgram`."""
+        """Describe the running program for the agent that replaces this one; None if none runs.
+
+        `until_s` is the time at which the node's lease ends, or 0 without a lease.
+        """
         run = self._run
         if run is None:
             return None
@@ -164,14 +166,14 @@ class Supervisor:
         return self._adopted is not None
 
     async def take_over(self, *, leased: bool) -> None:
-        """Continue with the program that a killed agent has left running.
+        """Adopt the program that a killed agent has left running, if command and version match.
 
         Args:
-            leased: the node has a lease. Nobody knows when it has ended, so the program stops until
-                the node operates.
+            leased: Whether the node has a lease. It may have expired meanwhile, so the program is
+                then stopped until the node operates again.
 
         Raises:
-            PeerUpgradeError: the installed version cannot be read.
+            PeerUpgradeError: The installed version cannot be read.
         """
         left = read_left_running(self._record)
         if self._adopted is not None:
@@ -192,7 +194,7 @@ class Supervisor:
         self._check()
 
     def set_acting(self, version: str, _previous: str | None) -> None:
-        """Write the version for the program, before the node operates at it."""
+        """Write the acting version to the file that the program reads, before the node uses it."""
         self._acting = version
         self._write_acting(version)
         self._told = version
@@ -214,18 +216,24 @@ class Supervisor:
     # --- installed version ------------------------------------------------------------------------
 
     async def read_installed(self) -> tuple[str, str]:
-        """Return the versions of the running program, or read the installed ones.
+        """Return the installed and the lowest supported version.
+
+        While the program runs, these are the versions of the running release, even if another one
+        has been installed since.
 
         Raises:
-            PeerUpgradeError: they cannot be read.
+            PeerUpgradeError: The versions cannot be read.
         """
         return self._versions or await self._read()
 
     async def reload(self) -> tuple[str, str]:
-        """Read the versions again, and restart the program if they have changed.
+        """Read the installed version again, and restart the program if it has changed.
+
+        Returns:
+            The installed and the lowest supported version.
 
         Raises:
-            PeerUpgradeError: they cannot be read; nothing has changed.
+            PeerUpgradeError: The versions cannot be read. Nothing has changed.
         """
         versions = await self._read()
         if versions == self._versions:
@@ -241,23 +249,23 @@ class Supervisor:
         """Add the restart of the program to the steps of a node upgrade.
 
         Raises:
-            ConfigError: the settings also name another way to restart it.
+            ConfigError: The settings also define a restart step of their own.
         """
         if "restart" in steps:
             raise ConfigError(
                 "both run and a restart step are given",
                 hint="remove the restart step: the agent restarts the program of --run itself",
             )
-        found = dict(steps)
+        extended = dict(steps)
         if "install" in steps:
-            found["install"] = (self._with_install(steps["install"][0]), steps["install"][1])
+            extended["install"] = (self._with_install(steps["install"][0]), steps["install"][1])
         verify = self._with_verify(steps.get("verify", (_verify_nothing, None))[0])
-        found["restart"] = (self._restart, lambda _context: False)
-        found["verify"] = (self._limited("verify", verify), None)
-        return found
+        extended["restart"] = (self._restart, lambda _context: False)
+        extended["verify"] = (self._limited("verify", verify), None)
+        return extended
 
     def _limited(self, step: str, run: RunStep) -> RunStep:
-        """Limit a step to the duration that every step may take."""
+        """Wrap a step of an upgrade, so that it fails after `step_timeout_s`."""
         return with_timeout(run, f"{step} of the program", self._settings.step_timeout_s)
 
     def _with_install(self, install: RunStep) -> RunStep:
@@ -271,7 +279,8 @@ class Supervisor:
 
     def _with_verify(self, verify: RunStep) -> RunStep:
         async def run(context: TurnContext) -> str | None:
-            await self._start_in_turn()  # one that an earlier agent restarted has ended with it
+            # If an earlier agent restarted the program, it ended with that agent.
+            await self._start_in_turn()
             crashes = self._crashes
             note = await call(verify, context)
             self._check_crashes(crashes)
@@ -305,7 +314,7 @@ class Supervisor:
         self._check()
 
     async def _start_in_turn(self) -> None:
-        """Start the program and wait briefly for an immediate crash."""
+        """Start the program during its node's upgrade, and wait briefly for an immediate crash."""
         if self._run is not None and self._in_turn:
             return
         crashes, self._in_turn = self._crashes, True
@@ -358,20 +367,20 @@ class Supervisor:
         return listens and self._told == self._node.acting and is_kept
 
     def _keeps_sockets(self) -> bool:
-        """True if connections wait for the next start of the program, instead of being refused."""
+        """True if the sockets stay open while no program runs, so that clients wait for one."""
         if self._over or not self._settings.run_listen:
             return False
         return bool(self._stops_wanted) or self._may_run() or self._node.status().keeps_program
 
     def _is_gone(self) -> bool:
-        """True if nothing runs, and nothing is about to run with the previous version."""
+        """True if the program is neither running nor being started."""
         return self._run is None and not self._is_starting
 
     async def _until_gone(self) -> None:
-        """Wait until the program, which may not run now, was stopped.
+        """Wait until the program has stopped. The caller has already made `_may_run` false.
 
         Raises:
-            ConfigError: it cannot be stopped, and runs on.
+            UnstoppableError: The program cannot be stopped, and keeps running.
         """
         self._unstoppable = None
         self._check()
@@ -433,7 +442,7 @@ class Supervisor:
             self._check()
 
     async def _start_installed(self) -> ProgramRun | None:
-        """Start the installed version, unless the node may not operate at it."""
+        """Start the installed release of the program; return None if it may not run now."""
         versions = await self._read()
         self._node.installed_changed(*versions)
         if not self._may_run():
@@ -448,7 +457,7 @@ class Supervisor:
         return run
 
     def _variables(self) -> Mapping[str, str]:
-        """Return what the program learns from its environment."""
+        """Return the program's extra environment variables, and write its acting version file."""
         acting = self._acting or self._node.acting
         variables = {"PEERUPGRADE_ACTING_FILE": str(self._acting_file)}
         if acting is not None:
@@ -460,7 +469,7 @@ class Supervisor:
         return variables
 
     async def _watch(self, run: ProgramRun) -> None:
-        """Wait until the program, or the one that has taken over, exits or has to stop."""
+        """Follow the program, and any release that replaces it, until it exits or has to stop."""
         self._run, self._is_starting = run, False
         watched = None
         try:
@@ -478,7 +487,10 @@ class Supervisor:
             self._check()
 
     async def _until_ended(self, run: ProgramRun) -> None:
-        """Wait until the program exits, is replaced or stopped; else until the agent ends."""
+        """Wait until this run of the program exits or is replaced, and stop it when it may not run.
+
+        If it cannot be stopped, keep watching it until the agent ends.
+        """
         while self._run is run:
             await self._waiters.until(
                 lambda: run.exited.done() or self._run is not run or not self._may_run()
@@ -501,9 +513,9 @@ class Supervisor:
         return None
 
     async def _exited(self, run: ProgramRun) -> None:
-        """Handle an exit that nobody has asked for."""
+        """Clean up after the program exited by itself; report a crash unless it was drained."""
         how = await run.clean_up(self._starter.stop_signal, self._settings.run_stop_s)
-        if self._node.is_drained:  # which may mean that it ends
+        if self._node.is_drained:  # draining may make a program exit
             self._stopped_with(how)
             return
         self._crashed(how, and_printed(await run.output.tail()))
@@ -523,4 +535,4 @@ class Supervisor:
 
 
 def _verify_nothing(_context: TurnContext) -> None:
-    """Default verify step."""
+    """Do nothing, as the verify step of an agent whose settings define none."""

@@ -32,13 +32,13 @@ ReadVersion: TypeAlias = Callable[[], Awaitable[str] | str]
 
 
 def load_steps(words: Sequence[str]) -> Loaded:
-    """Load the steps of the setting `steps`.
+    """Load the built-in or third-party upgrade steps that the setting `steps` names.
 
     Args:
-        words: `NAME` or `NAME.OPTION=VALUE`.
+        words: The items of the setting, each `NAME` or `NAME.OPTION=VALUE`.
 
     Raises:
-        ConfigError: a name is unknown, or its options cannot be used.
+        ConfigError: A name is unknown, or its options cannot be used.
     """
     options: dict[str, dict[str, str]] = {}
     for word in words:
@@ -53,16 +53,16 @@ def load_steps(words: Sequence[str]) -> Loaded:
 
 
 def _load(name: str, options: Mapping[str, str]) -> object:
-    found: dict[str, EntryPoint] = {entry.name: entry for entry in entry_points(group=GROUP)}
-    if name not in found:
+    entries: dict[str, EntryPoint] = {entry.name: entry for entry in entry_points(group=GROUP)}
+    if name not in entries:
         raise ConfigError(
             f"there are no built-in steps {name!r}",
-            hint=f"available: {', '.join(sorted(found)) or 'none, so reinstall peerupgrade'}",
+            hint=f"available: {', '.join(sorted(entries)) or 'none, so reinstall peerupgrade'}",
         )
     try:
-        factory: Callable[[Mapping[str, str]], object] = found[name].load()
+        factory: Callable[[Mapping[str, str]], object] = entries[name].load()
     except (ImportError, AttributeError) as error:
-        where = found[name].value
+        where = entries[name].value
         raise ConfigError(f"steps {name!r} cannot be loaded from {where}: {error}") from error
     return factory(options)
 
@@ -70,10 +70,10 @@ def _load(name: str, options: Mapping[str, str]) -> object:
 def check_options(
     name: str, options: Mapping[str, str], needed: Sequence[str], others: Sequence[str] = ()
 ) -> None:
-    """Check for unknown and missing options.
+    """Check the options given to the built-in steps `name`, such as pip.
 
     Raises:
-        ConfigError: names the option.
+        ConfigError: An option in `needed` is missing, or one is in neither `needed` nor `others`.
     """
     for option in options:
         if option not in (*needed, *others):
@@ -87,36 +87,36 @@ def check_options(
 
 
 def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> TurnSteps:
-    """Combine loaded steps with commands; a command overrides a loaded step.
+    """Merge built-in upgrade steps with those given as commands, which take precedence.
 
     Args:
-        loaded: result of `load_steps`.
-        commands: steps with a command in the settings.
-        timeout_s: time limit of a loaded step.
+        loaded: The built-in steps, as returned by `load_steps`.
+        commands: The steps that have a command in the settings.
+        timeout_s: The time limit of each built-in step.
 
     Raises:
-        ConfigError: two loaded objects have the same step.
+        ConfigError: Two of the loaded objects provide the same step.
     """
-    found: TurnSteps = {}
+    merged: TurnSteps = {}
     if preparing := [name for name, steps in loaded.items() if _has(steps, PREPARE)]:
         run = _prepare_all([loaded[name].prepare for name in preparing])
         where = f"{PREPARE} of steps {' and '.join(map(repr, preparing))}"
-        found[PREPARE] = (with_timeout(run, where, timeout_s), None)
+        merged[PREPARE] = (with_timeout(run, where, timeout_s), None)
     if PREPARE in commands:
-        found[PREPARE] = commands[PREPARE]
+        merged[PREPARE] = commands[PREPARE]
     for step in STEPS[1:]:
         name = _name_with(loaded, step, f"{step}_command")
         if step in commands:
-            found[step] = commands[step]
+            merged[step] = commands[step]
         elif name is not None:
             run = with_timeout(getattr(loaded[name], step), f"{step} of steps {name!r}", timeout_s)
             is_replaced = step == "restart" and getattr(loaded[name], "replaces_agent", False)
-            found[REPLACE if is_replaced else step] = (run, step_method(loaded[name], "is_done"))
-    return found
+            merged[REPLACE if is_replaced else step] = (run, step_method(loaded[name], "is_done"))
+    return merged
 
 
 def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
-    """Make one step of several: each prepares its part of a node upgrade."""
+    """Combine several prepare steps into one that runs them in order and joins their notes."""
 
     async def run(context: TurnContext) -> str:
         notes = [await call(step, context) for step in steps]
@@ -129,7 +129,7 @@ def version_reader(loaded: Loaded) -> ReadVersion | None:
     """Return the function of the loaded steps that reads the installed version; None without one.
 
     Raises:
-        ConfigError: there are two.
+        ConfigError: More than one of the loaded objects can read the version.
     """
     name = _name_with(loaded, "installed", "installed_command")
     return None if name is None else getattr(loaded[name], "installed")  # noqa: B009

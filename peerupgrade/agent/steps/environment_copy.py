@@ -16,27 +16,24 @@ from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
 from peerupgrade.errors import DiskError
 from peerupgrade.reading import bounded
 
-_OWN = ".peerupgrade-"  # what the built-in step keeps in the environment
+_OWN = ".peerupgrade-"  # prefix of the files that the pip steps keep in the environment
 
 
 class EnvironmentCopy:
-    """The copy; it is in the environment itself.
-
-    Args:
-        venv: directory of the virtual environment.
-    """
+    """A backup of a virtual environment, kept inside it, with which an installation is undone."""
 
     def __init__(self, venv: Path) -> None:
         self._venv = venv
         self._copy = venv / f"{_OWN}before"
 
     def has(self, package: str, since: str | None = None) -> bool:
-        """Tell whether the copy can be restored to get a package back.
+        """Return whether the backup contains a version of a package, and may be restored.
 
         Args:
-            package: its name and version.
-            since: what is installed now. It must be what the installation has left, because others
-                may use the environment, too. None: the installation did not finish.
+            package: The package as `NAME==VERSION`.
+            since: The list of packages that are installed now. It must equal what the installation
+                left, because others may use the environment, too. Pass None if the installation did
+                not finish.
         """
         label, left = self._copy / "package", self._copy / "left"
         if not label.exists() or bounded.file_text(label) != package:
@@ -44,14 +41,14 @@ class EnvironmentCopy:
         return since is None or (left.exists() and bounded.file_text(left) == since)
 
     def installed(self, packages: str) -> None:
-        """Note what the installation has left in the environment."""
+        """Save the list of packages after an installation, so that `has` notices later changes."""
         (self._copy / "left").write_text(packages, encoding="utf-8")
 
     def take(self, package: str) -> None:
-        """Copy the environment before a package is replaced; `package`: its name and version.
+        """Back up the environment before `package`, given as `NAME==VERSION`, is replaced.
 
         Raises:
-            ConfigError: it cannot be copied.
+            DiskError: The environment cannot be copied.
         """
         partial = self._venv / f"{_OWN}before.new"
         try:
@@ -74,14 +71,14 @@ class EnvironmentCopy:
             ) from error
 
     def restore(self) -> None:
-        """Bring the environment back as it was; an interrupted call can be repeated."""
+        """Restore the virtual environment from the backup; an interrupted call can be repeated."""
         new, old = self._venv / f"{_OWN}new", self._venv / f"{_OWN}old"
         for directory in (new, old):
             shutil.rmtree(directory, ignore_errors=True)
         shutil.copytree(self._copy / "files", new, symlinks=True, copy_function=_link)
         old.mkdir()
         kept = {entry.name for entry in new.iterdir()}
-        for entry in [one for one in self._venv.iterdir() if not one.name.startswith(_OWN)]:
+        for entry in [path for path in self._venv.iterdir() if not path.name.startswith(_OWN)]:
             entry.rename(old / entry.name)
             if entry.name in kept:
                 (new / entry.name).rename(entry)

@@ -81,13 +81,14 @@ _HOPELESS = frozenset(
 
 
 class Kubernetes:
-    """Steps of a node upgrade in a pod.
+    """Upgrade steps that let Kubernetes replace the StatefulSet pod in which the agent runs.
 
     Args:
-        options: `pod`: name of the pod. Default: the host name, which Kubernetes sets to it.
+        options: The only option is `pod`, the name of the pod. The default is the host name, which
+            Kubernetes sets to that name.
 
     Raises:
-        ConfigError: an option is unknown, or the client library is missing.
+        ConfigError: An option is unknown, or the client library is missing.
     """
 
     replaces_agent = True
@@ -104,12 +105,13 @@ class Kubernetes:
         logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each request
 
     async def prepare(self, context: TurnContext) -> str | None:
-        """Check the template before a rollback, so that a mistyped version changes nothing.
+        """Before a rollback, check that the StatefulSet's template has the requested version.
 
-        A newer version may be prepared long before its manifest is applied.
+        So a mistyped version changes nothing. An upgrade is not checked here, because it may be
+        prepared long before its manifest is applied.
 
         Raises:
-            ConfigError: the template has another version.
+            ConfigError: The template has another version.
         """
         try:
             if Version(context.version) >= Version(context.before):
@@ -119,13 +121,15 @@ class Kubernetes:
         return await self._check_template(context, await self._pod(context))
 
     async def drain(self, context: TurnContext) -> str:
-        """Spend the disruption budget for this pod, which serves as long as that is refused.
+        """Ask Kubernetes to evict this pod, and wait while its disruption budget forbids that.
+
+        The pod keeps serving during the wait.
 
         Raises:
-            ConfigError: Kubernetes would not replace the pod with the version.
+            ConfigError: Kubernetes would not replace the pod by one with the requested version.
         """
         pod = await self._pod(context)
-        found = await self._check_template(context, pod)
+        note = await self._check_template(context, pod)
         if context.task == "restart":
             _task_mark(pod).touch()
         # A named task needs its pod. The API server spends the budget before it compares the UID,
@@ -133,7 +137,7 @@ class Kubernetes:
         # the pod counts as not ready.
         keeps_pod = context.task not in ("", "restart")
         await self._evict(context, _NO_POD if keeps_pod else _metadata(pod).uid)
-        return found
+        return note
 
     async def _check_template(self, context: TurnContext, pod: Pod) -> str:
         workload = await self._workload(context, pod)
@@ -144,19 +148,21 @@ class Kubernetes:
                 f"StatefulSet {name} replaces its pods by itself",
                 hint="set spec.updateStrategy.type to OnDelete",
             )
-        found = (_metadata(spec.template).labels or {}).get(_VERSION, "")
-        if not _is_same(found, context.version):
+        label = (_metadata(spec.template).labels or {}).get(_VERSION, "")
+        if not _is_same(label, context.version):
             nodes = "--all" if context.step == "prepare" else self._name
             raise ConfigError(
-                f"the template of StatefulSet {name} has the label {_VERSION}={found or 'none'},"
+                f"the template of StatefulSet {name} has the label {_VERSION}={label or 'none'},"
                 f" not {context.version}",
                 hint=f"apply the manifest of {context.version}, then run: peerupgrade upgrade retry"
                 f" {nodes}",
             )
-        return f"StatefulSet {name} makes pods of {found}"
+        return f"StatefulSet {name} makes pods of {label}"
 
     async def install(self, context: TurnContext) -> None:
-        """Wait for the end of the pod. This returns only in a pod that has the version already.
+        """Wait for Kubernetes to replace this pod, evicting it if necessary.
+
+        The agent ends with its pod, so this returns only if the pod already has the version.
 
         Raises:
             ConfigError: Kubernetes refuses the eviction for good.
@@ -169,7 +175,10 @@ class Kubernetes:
         await self._replace(context, pod)
 
     async def restart(self, context: TurnContext) -> None:
-        """Wait for the end of the pod in a restart; after an installation it is new already."""
+        """Evict this pod if necessary, and wait for it to end; this never returns.
+
+        Only a restart task needs this step. After an installation, the pod is already new.
+        """
         await self._replace(context, await self._pod(context))
 
     async def _replace(self, context: TurnContext, pod: Pod) -> None:
@@ -182,18 +191,24 @@ class Kubernetes:
         """Wait until all containers are ready; the agent itself is a sidecar and does not count.
 
         Raises:
-            ConfigError: a container cannot start.
+            ProgramError: A container cannot start.
         """
         pulls, fewest = 0, None
         while True:
             pod = await self._pod(context)
             assert pod.spec is not None
-            found = _containers(pod)
-            pulls = pulls + 1 if any(_waits_because(one) in _PULLS for one in found) else 0
-            for container in found:
+            statuses = _containers(pod)
+            pulls = (
+                pulls + 1
+                if any(_waits_because(container) in _PULLS for container in statuses)
+                else 0
+            )
+            for container in statuses:
                 self._check(container, may_pull=pulls < _PULL_POLLS_MAX)
-            ready = {one.name for one in found if one.ready}
-            unready = [one.name for one in pod.spec.containers if one.name not in ready]
+            ready = {container.name for container in statuses if container.ready}
+            unready = [
+                container.name for container in pod.spec.containers if container.name not in ready
+            ]
             if not unready:
                 return f"all containers of pod {self._name} are ready"
             if fewest is None or len(unready) < fewest:  # a report extends the time limit
@@ -202,7 +217,7 @@ class Kubernetes:
             await asyncio.sleep(_POLL_S)
 
     async def is_done(self, context: TurnContext) -> bool:
-        """Tell whether the pod was replaced; all other steps can run again."""
+        """Return whether an interrupted step has replaced the pod; if not, it runs again."""
         if context.step == "drain" and not context.task:
             return _keeps_version(await self._pod(context), context.version)
         if context.step not in ("install", "restart"):
@@ -243,7 +258,7 @@ class Kubernetes:
         from lightkube.resources.apps_v1 import StatefulSet
 
         owners = _metadata(pod).ownerReferences or []
-        name = next((one.name for one in owners if one.kind == "StatefulSet"), None)
+        name = next((owner.name for owner in owners if owner.kind == "StatefulSet"), None)
         if name is None:
             raise ConfigError(
                 f"pod {self._name} does not belong to a StatefulSet",
@@ -258,7 +273,7 @@ class Kubernetes:
         from lightkube.resources.core_v1 import PodEviction
 
         class Eviction(PodEviction):
-            """Also has the fields of the answer, which can be a failure with HTTP status 201."""
+            """An eviction request plus the fields of its answer, which can fail with status 201."""
 
             status: str | None = None
             code: int | None = None
@@ -281,8 +296,8 @@ class Kubernetes:
         """Call the API server, and repeat that while it cannot answer or the budget is spent.
 
         Raises:
-            _GoneError: there is no such object.
-            ConfigError: Kubernetes refuses it, or this is not a pod.
+            _GoneError: The requested object does not exist.
+            ConfigError: Kubernetes refuses the request, or the agent does not run in a pod.
         """
         from httpx2 import TransportError
         from lightkube import ApiError, AsyncClient
@@ -321,7 +336,7 @@ class Kubernetes:
                 await asyncio.sleep(_POLL_S)
 
     def _check_passes(self, code: int, reason: str) -> None:
-        """Raise an error unless the failure passes by itself."""
+        """Raise an error for a failed Kubernetes request, unless the failure is temporary."""
         if _CHANGED in reason:
             return
         if code in _GONE:
@@ -342,7 +357,7 @@ class Kubernetes:
 
 
 def _limit_answers(client: AsyncClient) -> None:
-    """Keep the client from reading or unpacking an answer without end."""
+    """Limit the size of the answers that the Kubernetes client reads, and turn compression off."""
     # lightkube has no option for this, and a transport of our own would lose its settings for TLS
     # and proxies. If a later release hides its HTTP client elsewhere, rollouts must still work.
     with suppress(AttributeError):
@@ -380,7 +395,7 @@ def _keeps_version(pod: Pod, version: str) -> bool:
 
 
 def _containers(pod: Pod) -> list[ContainerStatus]:
-    """Return all containers; those that run before the program can fail, too."""
+    """Return the status of all containers of a pod, including init containers, which can fail."""
     status = pod.status
     if status is None:
         return []
@@ -399,15 +414,18 @@ def _reason(status: Status) -> str:
 
 
 def _task_mark(pod: Pod) -> Path:
-    """Return the path of a file that a pod has since it was drained for a task."""
+    """Return the path of a marker file that exists from a restart's drain until the pod ends."""
     return Path(tempfile.gettempdir(), f"task-{_metadata(pod).uid}")
 
 
-def _metadata(found: Pod | StatefulSet | PodTemplateSpec) -> ObjectMeta:
+def _metadata(resource: Pod | StatefulSet | PodTemplateSpec) -> ObjectMeta:
     """Return the metadata, which the API server always sends."""
-    assert found.metadata is not None
-    return found.metadata
+    assert resource.metadata is not None
+    return resource.metadata
 
 
 class _GoneError(ConfigError):
-    """When: an object does not exist. State after: unchanged. What to do: see the message."""
+    """When: a Kubernetes object does not exist. State after: unchanged.
+
+    What to do: see the message.
+    """

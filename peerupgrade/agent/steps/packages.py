@@ -20,19 +20,19 @@ def package_version(package: str, path: Sequence[str] | None = None) -> str | No
     """Return the installed version of a package; None without one.
 
     Args:
-        package: its name, which may have extras: `patroni[etcd3]`.
-        path: directories to search. Default: those of this process.
+        package: The name of the package, which may have extras, as in `patroni[etcd3]`.
+        path: The directories to search. The default is `sys.path`.
 
     Raises:
-        ConfigError: there are several, and the metadata of none is a leftover.
+        ConfigError: Several versions are installed, and none is recognizable as a leftover.
     """
     name, _, _ = package.partition("[")
-    found = list(installed_packages(path, name.strip()))
+    packages = list(installed_packages(path, name.strip()))
     # pip removes the list of files first, and writes it last.
-    found = [one for one in found if one.read_text("RECORD") is not None] or found
-    versions = list(dict.fromkeys(one.version for one in found))
+    packages = [dist for dist in packages if dist.read_text("RECORD") is not None] or packages
+    versions = list(dict.fromkeys(dist.version for dist in packages))
     if len(versions) > 1:
-        places = [str(one.locate_file(f"{name}-{one.version}.dist-info")) for one in found]
+        places = [str(dist.locate_file(f"{name}-{dist.version}.dist-info")) for dist in packages]
         raise ConfigError(
             f"package {name!r} is installed as {' and as '.join(versions)}: {' and '.join(places)}",
             hint="install it again, and remove the directory that is left",
@@ -43,30 +43,34 @@ def package_version(package: str, path: Sequence[str] | None = None) -> str | No
 def installed_packages(
     path: Sequence[str] | None = None, name: str | None = None
 ) -> Iterator[Distribution]:
-    """Yield what is installed; not what an interrupted pip has left without its version.
+    """Yield the installed Python packages, except versionless remains of an interrupted pip.
 
     Args:
-        path: as for `package_version`. The first directory with a package counts.
-        name: only of this package.
+        path: The directories to search, by default `sys.path`. For each package, the first
+            directory that has it counts.
+        name: If given, only this package is yielded.
     """
-    invalidate_caches()  # one may just have been installed
+    invalidate_caches()  # a package may just have been installed
     seen = dict[str, Path]()
-    for one in distributions(name=name, path=list(sys.path if path is None else path)):
-        if "Version" not in one.metadata:
+    for package in distributions(name=name, path=list(sys.path if path is None else path)):
+        if "Version" not in package.metadata:
             continue
-        directory = Path(str(one.locate_file("")))
-        if seen.setdefault(one.name, directory) == directory:
-            yield one
+        directory = Path(str(package.locate_file("")))
+        if seen.setdefault(package.name, directory) == directory:
+            yield package
 
 
 def packages_of(venv: Path) -> list[str]:
-    """Return where the Python of an environment finds packages: an older one may have left some."""
-    found = {
+    """Return the site-packages directories that a virtual environment's Python uses.
+
+    A directory left by an older Python is omitted if the current version of Python is known.
+    """
+    directories = {
         path.parent.name.rstrip("t"): str(path) for path in venv.glob("lib/python3*/site-packages")
     }
     known = (venv / "bin" / "python").resolve().name
     with suppress(OSError):
         known += "\n" + bounded.file_text(venv / "pyvenv.cfg")
     named = _PYTHON.search(known)
-    own = found.get(f"python{named[1]}") if named is not None else None
-    return list(found.values()) if own is None else [own]
+    own = directories.get(f"python{named[1]}") if named is not None else None
+    return list(directories.values()) if own is None else [own]

@@ -39,13 +39,14 @@ _END_OF_BUILD = "[end of output]"
 
 
 class Pip:
-    """Steps of a node upgrade with pip.
+    """Upgrade steps that install a Python package into a virtual environment with pip.
 
     Args:
-        options: `package`: name of the package; `venv`: directory of the virtual environment.
+        options: `package` is the name of the package, and `venv` the directory of the virtual
+            environment.
 
     Raises:
-        ConfigError: an option is unknown or missing.
+        ConfigError: An option is unknown or missing.
     """
 
     def __init__(self, options: Mapping[str, str]) -> None:
@@ -61,7 +62,7 @@ class Pip:
         """Return the installed version, after undoing an interrupted installation.
 
         Raises:
-            ConfigError: the package is not installed.
+            ConfigError: The package is not installed.
         """
         await self._restore()
         if self._marker.exists():
@@ -76,10 +77,11 @@ class Pip:
         return version
 
     async def prepare(self, context: TurnContext) -> str:
-        """Download the version and all that it needs, or build it, without installing anything.
+        """Download or build wheels of the new version and its dependencies, but install nothing.
 
         Raises:
-            ConfigError: it cannot be had, or the disk has no room for it.
+            ProgramError: pip cannot get the version.
+            DiskError: The disk has no room to install it.
         """
         kept, wheels = (context.before, context.version), self._wheels / context.version
         for other in self._wheels.glob("*"):
@@ -97,10 +99,14 @@ class Pip:
         return f"{wanted} is ready, with {len(list(wheels.iterdir())) - 1} other packages"
 
     async def install(self, context: TurnContext) -> str:
-        """Install the version: from the copy of a rollback, as prepared, or from pip's index.
+        """Install the requested version of the package, and undo the installation if it fails.
+
+        A rollback restores the backup of the environment. Otherwise pip installs the prepared
+        wheels, or uses its index if there are none.
 
         Raises:
-            ConfigError: pip cannot be run, or failed.
+            ProgramError: pip cannot be run, or failed.
+            DiskError: The environment cannot be backed up.
         """
         await self._restore()
         wanted = f"{self._package}=={context.version}"
@@ -164,24 +170,20 @@ class Pip:
         return package_version(self._package, packages_of(self._venv))
 
     def _packages(self) -> str:
-        """List what is installed, each with its version."""
-        found = installed_packages(packages_of(self._venv))
-        return "\n".join(sorted(f"{one.name}=={one.version}" for one in found))
+        """Return the environment's packages as sorted lines of the form `NAME==VERSION`."""
+        packages = installed_packages(packages_of(self._venv))
+        return "\n".join(sorted(f"{package.name}=={package.version}" for package in packages))
 
 
 def _cause(ran: Ran) -> str:
-    """Return the line that names the cause: the last one, or the last of a failed build."""
+    """Return the line of pip's output that explains why pip, or a build in it, has failed."""
     printed, _, _ = ran.output.partition(_END_OF_BUILD)
     lines = [line.strip() for line in printed.splitlines() if line.strip()]
     return lines[-1] if lines else "it printed nothing"
 
 
 def _check_room(wheels: Path) -> None:
-    """Check that the disk has room for the content of wheels.
-
-    Raises:
-        ConfigError: it has not.
-    """
+    """Raise `DiskError` if the disk has no room to unpack the wheels in a directory."""
     needed = 0
     for wheel in wheels.glob("*.whl"):
         with ZipFile(wheel) as archive:

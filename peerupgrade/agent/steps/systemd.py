@@ -21,15 +21,15 @@ _YES, _NO = "yes", "no"
 
 
 class Systemd:
-    """Steps of a node upgrade with systemd.
+    """Upgrade steps that restart a systemd unit and check that it stays active.
 
     Args:
-        options: `unit`: name of the unit; `user`: `yes` for a unit of the user's own manager;
-            `drain_signal` and `undrain_signal`: sent to the main process, for example `SIGUSR1`.
-            Give both or none.
+        options: `unit` is the name of the unit. `user` is `yes` for a unit of the user's own
+            service manager. `drain_signal` and `undrain_signal`, such as `SIGUSR1`, are sent to the
+            main process; give both or neither.
 
     Raises:
-        ConfigError: an option is unknown or missing, or has a wrong value.
+        ConfigError: An option is unknown or missing, or has an invalid value.
     """
 
     def __init__(self, options: Mapping[str, str]) -> None:
@@ -53,7 +53,7 @@ class Systemd:
         """Check that systemd can load the unit.
 
         Raises:
-            ConfigError: it cannot.
+            ProgramError: The unit is not loaded.
         """
         state = (await self._run("show", "--property=LoadState", "--value", self._unit)).strip()
         if state != "loaded":
@@ -63,10 +63,11 @@ class Systemd:
         return f"{self._unit} is {state}"
 
     async def restart(self, _context: TurnContext) -> str:
-        """Stop the unit, and start it as its files describe it now.
+        """Reload the unit's files, then stop the unit and start it again.
 
         Raises:
-            ConfigError: systemctl failed.
+            ProgramError: systemctl failed.
+            ConfigError: The unit's files have changed, and cannot be reloaded.
         """
         await self._reload()
         await self._run("stop", self._unit)
@@ -77,21 +78,24 @@ class Systemd:
         """Check that the unit is active and stays so for two seconds.
 
         Raises:
-            ConfigError: it is not active.
+            ProgramError: The unit is not active.
         """
         await self._run("is-active", self._unit)
         await asyncio.sleep(_SETTLE_S)
         return f"{self._unit} is {await self._run('is-active', self._unit)}"
 
     def is_done(self, context: TurnContext) -> bool | None:
-        """Let an interrupted restart run again; the effect of a signal is not visible."""
+        """Return False for an interrupted restart or verify step, so that it runs again.
+
+        For other steps return None (unknown), because the effect of a signal cannot be seen.
+        """
         return False if context.step in ("restart", "verify") else None
 
     async def _reload(self) -> None:
-        """Let systemd read its units again. It does not notice a drop-in in a new directory."""
+        """Run `systemctl daemon-reload`, as systemd may not notice a drop-in in a new directory."""
         try:
             await self._run("daemon-reload")
-        except ConfigError as error:  # this user may only start the unit
+        except ConfigError as error:  # this user may be allowed only to start and stop the unit
             changed = await self._run("show", "--property=NeedDaemonReload", "--value", self._unit)
             if changed.strip() == "yes":
                 raise ConfigError(

@@ -1,4 +1,4 @@
-"""Runs a command before the node operates at a version."""
+"""Runs `on_acting_command`, which tells the program about a new acting version."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ class ActingCommand:
         self._has_run = False
 
     async def __call__(self, version: str, previous: str | None) -> None:
-        """Run the command.
+        """Run `on_acting_command` for a switch from the acting version `previous` to `version`.
 
         Raises:
-            ConfigError: it has failed.
+            ProgramError: The command has failed.
+            TimeLimitError: The command has timed out.
         """
         ran = await STEP_PROGRAMS.run(
             "on_acting_command",
@@ -35,11 +36,10 @@ class ActingCommand:
         self._has_run = True
 
     def before(self, step: RunStep, acting: Callable[[], str | None]) -> RunStep:
-        """Extend a step of a node upgrade that waits for the program, which may wait for this.
+        """Wrap an upgrade step, so that `on_acting_command` has run at least once before it.
 
-        Args:
-            step: the step.
-            acting: returns the acting version, which cannot change during the step.
+        The step waits for the program, and the program may be waiting for what the command writes.
+        `acting` returns the acting version, which cannot change during the step.
         """
 
         async def run(context: TurnContext) -> str | None:

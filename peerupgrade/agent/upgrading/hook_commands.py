@@ -23,10 +23,10 @@ _NOTE_CHARS_MAX = 200
 
 
 class HookCommand:
-    """The command of one phase.
+    """Runs `before_command` or `migration_command` as a hook, pausing longer after each failure.
 
     Raises:
-        ConfigError: it has a misspelled placeholder.
+        ConfigError: The command has a misspelled placeholder.
     """
 
     def __init__(self, phase: HookPhase, command: str) -> None:
@@ -36,11 +36,11 @@ class HookCommand:
         check_placeholders(command_label(self._setting, command), command, "version", others=True)
 
     async def __call__(self, context: StepContext, previous: str) -> None:
-        """Run the command for the version of the context; `previous`: the one before the raise.
+        """Run the hook's command for the rise from version `previous` to `context.version`.
 
         Raises:
-            ConfigError: it has failed.
-            RefusedError: it is no longer due on this node, and was killed.
+            ProgramError: The command has failed.
+            RefusedError: This node should no longer run the hook, so the command was killed.
         """
 
         async def show(output: str) -> None:

@@ -39,10 +39,12 @@ class Reboots(Enum):
 
 def reboots(command: str) -> Reboots:
     """Look for a reboot in a command, and in the shell scripts that it runs."""
-    found = [call for call in calls(shlex.split(command)) if _REBOOT.match(" ".join(call.argv))]
-    if any(call.is_last for call in found):
+    reboot_calls = [
+        call for call in calls(shlex.split(command)) if _REBOOT.match(" ".join(call.argv))
+    ]
+    if any(call.is_last for call in reboot_calls):
         return Reboots.YES
-    return Reboots.PERHAPS if found else Reboots.NO
+    return Reboots.PERHAPS if reboot_calls else Reboots.NO
 
 
 async def is_going_down() -> bool:
@@ -55,7 +57,11 @@ async def is_going_down() -> bool:
 
 
 async def current_start() -> str:
-    """Describe the latest start of this machine; a soft reboot changes only the second line."""
+    """Return a text that identifies the current boot of this machine, for `has_rebooted`.
+
+    It has two lines: the kernel's boot id, and the time at which systemd started the system. A soft
+    reboot changes only the second.
+    """
     return f"{_boot_id()}\n{await _ask_systemd(_USERSPACE)}"
 
 
@@ -64,7 +70,7 @@ def _boot_id() -> str:
 
 
 async def has_rebooted(since: str) -> bool:
-    """Check whether the machine has started again after `current_start` returned a text."""
+    """Check whether the machine has rebooted since `current_start` returned the text `since`."""
     lines = zip(since.split("\n"), (await current_start()).split("\n"), strict=False)
     return any(before and now and before != now for before, now in lines)
 

@@ -12,16 +12,18 @@ from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, Turn
 
 log = logging.getLogger("peerupgrade")
 
-# The version shows an install; the others can be repeated.
+# Steps that need no is_done_command: the installed version shows whether an installation was
+# completed, and the other two can be repeated.
 _WITHOUT_CHECK = ("prepare", "install", "verify")
 _DONE = {0: True, 1: False}  # exit status of is_done_command -> whether the step was done
 
 
 def step_commands(settings: AgentSettings) -> TurnSteps:
-    """Make the steps for which the settings have a command.
+    """Build the steps of a node's upgrade for which the settings have a command.
 
     Raises:
-        ConfigError: a command cannot be used, which would otherwise be found during an upgrade.
+        ConfigError: A command has a misspelled placeholder, which would otherwise be noticed only
+            during an upgrade.
     """
     for setting in (*(f"{step}_command" for step in STEPS), "is_done_command"):
         command: str = getattr(settings, setting)

@@ -29,16 +29,14 @@ from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 RESTART = "restart"
-_PERHAPS_S = 60.0  # for a reboot that a script may have asked for
+_PERHAPS_S = 60.0  # how long to wait for a reboot that a script may have asked for
 
 
 def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> TurnSteps:
-    """Let the steps of a node upgrade also run tasks.
+    """Extend the steps of a node's upgrade, so that they can also run tasks, such as a reboot.
 
-    Args:
-        settings: with the commands of the tasks.
-        steps: of the agent.
-        directory: state of the node.
+    A task's command runs in place of the restart step. `directory` is the node's state directory,
+    where the agent notes the current boot of the machine.
     """
     drain, is_drained = steps.get("drain", (None, None))
     restart, is_restarted = steps.get(RESTART, (None, None))
@@ -66,11 +64,11 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
             return None if chosen is None else await call(chosen, context)
         return True if begun.exists() and await has_rebooted(bounded.file_text(begun)) else None
 
-    found = {**steps, "drain": (check_and_drain, is_drained)}
-    found.pop(REPLACE, None)
+    extended = {**steps, "drain": (check_and_drain, is_drained)}
+    extended.pop(REPLACE, None)
     if replace is not None or commands:
-        found[RESTART] = (run, is_done)
-    return found
+        extended[RESTART] = (run, is_done)
+    return extended
 
 
 async def _run_task(settings: AgentSettings, context: TurnContext) -> str:
