@@ -1,8 +1,8 @@
 """Sends the state of the cluster to everyone who looks at a live page.
 
-Theory of operation: one task follows the cluster while there are viewers, finds out once a second
-what has changed, and gives it to all of them. So the work does not grow with their number. A viewer
-that reads too slowly gets everything again instead of what it has missed.
+Theory of operation: while there are viewers, one task follows the cluster, works out once a second
+what has changed, and sends that to all of them. So the work does not grow with their number. A
+viewer that reads too slowly gets the whole state again instead of the changes that it has missed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.model.record import ClusterRecord
 
 _UNREAD_MAX = 30
-_QUIET_MESSAGES_MAX = 10  # then one is sent although nothing has changed: its clock is new
+# After this many updates without a change, one is sent anyway, to refresh the viewers' clock.
+_QUIET_MESSAGES_MAX = 10
 
 _PARTS = ("cluster", "upgrade", "why", "headline", "concerns")
 _Part = TypeVar("_Part", bound=Freshness)
@@ -40,7 +41,7 @@ _TIMELESS = {"now": None, "now_ms": None, "as_of": None, "as_of_ms": None}
 
 
 class Boards:
-    """Boards of one node, for any number of viewers."""
+    """Streams the cluster's state from one node to any number of viewers of the live page."""
 
     def __init__(self, view: NodeView) -> None:
         self._view = view
@@ -49,7 +50,7 @@ class Boards:
         self._following: asyncio.Task[None] | None = None
 
     async def follow(self) -> AsyncGenerator[Board]:
-        """Yield everything first, and then each change."""
+        """Yield the whole state of the cluster first, and after that only its changes."""
         viewer: asyncio.Queue[Board | None] = asyncio.Queue(_UNREAD_MAX)
         if self._following is None:
             self._latest = _Latest()
@@ -74,7 +75,7 @@ class Boards:
                     if changes is not None:
                         self._send(changes)
         finally:
-            for viewer in self._viewers:  # they connect again
+            for viewer in self._viewers:  # None ends the stream, and the browser connects again
                 _put(viewer, None)
 
     def _send(self, changes: Board) -> None:
@@ -84,7 +85,8 @@ class Boards:
     def _everything_again(self, viewer: asyncio.Queue[Board | None], changes: Board) -> Board:
         """Return the whole state in place of a viewer's unread messages.
 
-        The viewer still shows the members that have left in those messages, so they are named.
+        The viewer still shows the members whose departure was in those messages, so the result
+        names them as gone.
         """
         missed = [*(viewer.get_nowait() for _ in range(viewer.qsize())), changes]
         gone = {name for board in missed if board is not None for name in board.gone}
@@ -93,7 +95,7 @@ class Boards:
 
 
 def _put(viewer: asyncio.Queue[Board | None], board: Board | None) -> None:
-    """Add a message; if the viewer is too slow, it replaces those that were not read."""
+    """Queue a message for a viewer; if the queue is full, discard the unread messages first."""
     if viewer.full():
         while not viewer.empty():
             viewer.get_nowait()
@@ -102,14 +104,14 @@ def _put(viewer: asyncio.Queue[Board | None], board: Board | None) -> None:
 
 @dataclass(slots=True)
 class _Latest:
-    """The whole state, as the next viewer gets it."""
+    """The newest complete state of the cluster, which a new viewer of the live page gets first."""
 
     board: Board = field(default_factory=Board)
     _members: dict[str, tuple[tuple[object, ...], Member]] = field(default_factory=dict)
     _quiet: int = 0
 
     def update(self, view: NodeView, report: ClusterReport) -> Board | None:
-        """Take over a report, and return what has changed; None if nothing has."""
+        """Update the state from a cluster report; return the changes, or None without any."""
         status, gossip = view.status(), view.gossip()
         before, known = self.board, self._members
         self._members = dict(self._convert(report, newest_record(report, status), gossip))
@@ -132,7 +134,9 @@ class _Latest:
             if name in _PARTS and value != getattr(before, name)
         }
         changes["members"] = tuple(
-            one for one in members if one.name not in known or known[one.name][1] != one
+            member
+            for member in members
+            if member.name not in known or known[member.name][1] != member
         )
         changes["gone"] = tuple(known.keys() - self._members.keys())
         is_quiet = not any(changes.values()) and self.board.note == before.note
@@ -144,7 +148,7 @@ class _Latest:
     def _convert(
         self, report: ClusterReport, record: ClusterRecord | None, gossip: GossipView | None
     ) -> Iterator[tuple[str, tuple[tuple[object, ...], Member]]]:
-        """Convert all members; those about which nothing new is known keep their response."""
+        """Yield each member's name with its inputs and API form, reusing unchanged conversions."""
         stored = report.snapshot.members if report.snapshot is not None else {}
         sightings = gossip.sightings if gossip is not None else {}
         common = (report.live, report.snapshot is None, gossip is None)
@@ -154,11 +158,11 @@ class _Latest:
             facts = (stored.get(name), heartbeat, name == master, *common)
             known = self._members.get(name)
             if known is None or known[0] != facts:
-                one = member_response(name, report, record, gossip)
-                known = facts, replace(one, last_contact_s=None, rtt_ms=None)
+                response = member_response(name, report, record, gossip)
+                known = facts, replace(response, last_contact_s=None, rtt_ms=None)
             yield name, known
 
 
 def _timeless(part: _Part) -> _Part:
-    """Remove the times of the report, which are in the board itself."""
+    """Clear the timestamps of a response, so that it compares equal while nothing else changes."""
     return replace(part, **_TIMELESS)

@@ -15,21 +15,21 @@ _log = logging.getLogger(__name__)
 
 
 def own_certificate() -> str:
-    """Return the path of this user's client certificate, which some nodes ask for; "": none."""
+    """Return the path of this user's TLS client certificate, or "" if none is configured."""
     return variable("PEERUPGRADE_CLIENT_CERTIFICATE")
 
 
 class ServerCertificate:
-    """The certificate of a node; it is read again when a file of it has changed.
+    """The TLS certificate of a node's HTTP interface, which is reloaded when its files change.
 
     Args:
-        certificate: path of the certificate with its chain, in PEM.
-        key: path of its private key.
-        client_ca: path of the authorities that sign the certificates of clients; "": clients need
-            none.
+        certificate: The path of the certificate with its chain, in PEM.
+        key: The path of its private key.
+        client_ca: The path of the authorities that sign the certificates of clients. If it is
+            empty, clients need no certificate.
 
     Raises:
-        ConfigError: a file cannot be read, or they do not belong together.
+        ConfigError: A file cannot be read, or the files do not belong together.
     """
 
     def __init__(self, certificate: str, key: str, client_ca: str = "") -> None:
@@ -47,7 +47,7 @@ class ServerCertificate:
             if self._client_ca:
                 context.load_verify_locations(self._client_ca)
                 context.verify_mode = ssl.CERT_REQUIRED
-        except OSError as error:  # ssl.SSLError is one
+        except OSError as error:  # includes ssl.SSLError
             paths = ", ".join(self._paths())
             raise ConfigError(
                 f"the certificate cannot be used: {error.strerror or error}",
@@ -61,7 +61,7 @@ class ServerCertificate:
     def _changed_at(self) -> list[int]:
         try:
             return [Path(path).stat().st_mtime_ns for path in self._paths()]
-        except OSError:  # it is being replaced
+        except OSError:  # a file is being replaced
             return []
 
     def _refresh(self, connection: ssl.SSLObject, _name: str | None, _: ssl.SSLContext) -> None:
@@ -80,15 +80,15 @@ class ServerCertificate:
 
 
 def client_context(certificate: str = "", client_certificate: str = "") -> ssl.SSLContext:
-    """Make the context of a client.
+    """Create the TLS context with which a client connects to a node.
 
     Args:
-        certificate: path of the only certificate to trust, whatever its name. Default: those that
-            the system trusts.
-        client_certificate: path of the client's own certificate with its key.
+        certificate: The path of the only certificate to trust, whatever host name it has. By
+            default, the certificates that the system trusts are used.
+        client_certificate: The path of the client's own certificate with its key.
 
     Raises:
-        ConfigError: a file cannot be read.
+        ConfigError: A file cannot be read.
     """
     try:
         bounded.check_sizes(certificate, client_certificate)

@@ -28,7 +28,8 @@ _SLOW_TIMEOUT_S = 310.0
 _SILENCE_MAX_S = 45.0  # three keep-alives of the stream
 _RESPONSE_BYTES_MAX = 64 * bounded.MIB  # far more than a list of 10,000 members
 _TOO_OLD = "the node runs an older peerupgrade without this operation: upgrade peerupgrade there"
-_NEWER_FIELD = "contains unknown field"  # this client sends no other fields than its release has
+# This client sends only valid fields, so such an error means that the node is older.
+_NEWER_FIELD = "contains unknown field"
 
 
 class Client(Contract):
@@ -72,7 +73,7 @@ class Client(Contract):
         return f"Client({self.url!r})"
 
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
-        """Send a request and return the response."""
+        """Send a request to an endpoint of the node, and return the decoded response."""
         if endpoint.is_slow:
             await self.live()  # otherwise a node that hangs would be noticed only after minutes
         silence_max_s = _SLOW_TIMEOUT_S if endpoint.is_slow else _TIMEOUT_S
@@ -85,10 +86,10 @@ class Client(Contract):
         return self._decode(endpoint.response)
 
     async def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncGenerator[R]:
-        """Send a request and yield the responses.
+        """Send a request to a streaming endpoint of the node, and yield each decoded event.
 
         Raises:
-            UnavailableError: the stream ended.
+            UnavailableError: The stream has ended.
         """
         async with self._exchange(endpoint, request, _SILENCE_MAX_S) as (status, body):
             if status >= 400:

@@ -1,4 +1,4 @@
-"""What a person should see first: whether anything needs them, and equal blockers told once."""
+"""Summarizes the cluster for operators: a headline, and blockers grouped across nodes."""
 
 from __future__ import annotations
 
@@ -27,41 +27,43 @@ _ACTIONS = {
 
 
 def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Combine blockers that differ only in their node; the most urgent ones come first.
+    """Group the blockers that differ only in their node into concerns, the most urgent first.
 
-    After a few variants of one kind, the rest of that kind is one concern.
+    After a few variants of one kind of blocker, all others of that kind form a single concern.
     """
     groups: dict[tuple[object, str], list[Blocker]] = {}
     variants = Counter[object]()
-    for one in blockers:
-        kind = (one.code, one.in_progress, one.urgent)
-        text = without_name(one.subject, one.evidence, one.remedy)
+    for blocker in blockers:
+        kind = (blocker.code, blocker.in_progress, blocker.urgent)
+        text = without_name(blocker.subject, blocker.evidence, blocker.remedy)
         if (kind, text) not in groups:
             variants[kind] += 1
             text = text if variants[kind] <= VARIANTS_MAX else ""
-        groups.setdefault((kind, text), []).append(one)
-    found = (_concern(group, are_equal=bool(text)) for (_, text), group in groups.items())
-    return tuple(sorted(found, key=_rank))
+        groups.setdefault((kind, text), []).append(blocker)
+    concerns = (_concern(group, are_equal=bool(text)) for (_, text), group in groups.items())
+    return tuple(sorted(concerns, key=_rank))
 
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Return the concerns without a rollout itself, which the headline already tells."""
-    return find_concerns(one for one in blockers if one.code != rollout_reasons.under_way.code)
+    """Group blockers for display, omitting "a rollout is under way", which the headline says."""
+    return find_concerns(
+        blocker for blocker in blockers if blocker.code != rollout_reasons.under_way.code
+    )
 
 
-def _rank(one: Concern) -> tuple[bool, bool]:
-    return not one.urgent, one.in_progress
+def _rank(concern: Concern) -> tuple[bool, bool]:
+    return not concern.urgent, concern.in_progress
 
 
 def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
-    first, others = group[0], [one.subject for one in group[1:]]
+    first, others = group[0], [blocker.subject for blocker in group[1:]]
     evidence, remedy = first.evidence + others_text(others, are_equal=are_equal), first.remedy
     if others and not first.in_progress:
         remedy = f"for each of them: {remedy}"
     return Concern(
         code=first.code,
-        subjects=tuple(one.subject for one in group if one.subject),
-        since_ms=min((one.since_ms for one in group if one.since_ms), default=None),
+        subjects=tuple(blocker.subject for blocker in group if blocker.subject),
+        since_ms=min((blocker.since_ms for blocker in group if blocker.since_ms), default=None),
         evidence=evidence,
         remedy=remedy,
         in_progress=first.in_progress,
@@ -79,25 +81,29 @@ def make_headline(
     members: Iterable[Member] = (),
     now_ms: int | None = None,
 ) -> Headline:
-    """Say whether an operator must act. `blockers` is None if they are not known."""
+    """Summarize the cluster in one line that says whether an operator must act.
+
+    `blockers` is None if they are not known.
+    """
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
     concerns = shown_concerns(blockers)
     if concerns and concerns[0].urgent:
-        more = sum(len(one.subjects) or 1 for one in concerns[1:] if one.urgent)
+        more = sum(len(concern.subjects) or 1 for concern in concerns[1:] if concern.urgent)
         also = f"; and {more} more" if more else ""
         return Headline(state="urgent", text=f"Action needed: {_short(concerns[0])}{also}")
-    parts = [_short(one) for one in concerns[:1]]
+    phrases = [_short(concern) for concern in concerns[:1]]
     if rollout is not None and rollout.done is not None:
-        parts.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
-    if parts:
-        return Headline(state="busy", text=f"In progress: {'; '.join(parts)}")
+        phrases.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
+    if phrases:
+        return Headline(state="busy", text=f"In progress: {'; '.join(phrases)}")
     return _headline_of_members(members, now_ms)
 
 
 def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headline:
-    """Name the members that do not serve. Outside of an upgrade they block nothing."""
-    # Gossip suspects a healthy node now and then, and decides within seconds.
+    """Build the headline for a cluster without blockers, naming members that do not serve."""
+    # A suspected member does not count as down: gossip suspects a healthy node now and then, and
+    # decides within seconds.
     down = [
         member
         for member in members
@@ -105,7 +111,7 @@ def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headl
     ]
     if not down:
         return Headline(state="well", text="All is well")
-    lasting = [one for one in down if not _may_pass(one, now_ms)]
+    lasting = [member for member in down if not _may_pass(member, now_ms)]
     by_state: dict[str, list[str]] = {}
     for member in lasting or down:
         by_state.setdefault(member.state, []).append(member.name)
@@ -121,13 +127,16 @@ def _state_text(state: str, names: Sequence[str]) -> str:
 
 
 def _may_pass(member: Member, now_ms: int | None) -> bool:
-    """True if the member may only be restarting, or a script has a slot for taking it down."""
+    """True if a member's outage is probably planned or brief, so that nobody needs to act.
+
+    That is so if it has permission to be down (a slot), or may just be restarting.
+    """
     if member.has_slot:
         return True
     is_recent = now_ms is not None and now_ms < (member.state_since_ms or 0) + _RESTART_MS
     return is_recent and member.state != "unhealthy"
 
 
-def _short(one: Concern) -> str:
-    several = f"{one.code.replace('_', ' ')}: {join_names(one.subjects)}"
-    return several if len(one.subjects) > 1 else one.evidence
+def _short(concern: Concern) -> str:
+    several = f"{concern.code.replace('_', ' ')}: {join_names(concern.subjects)}"
+    return several if len(concern.subjects) > 1 else concern.evidence

@@ -22,25 +22,27 @@ class Caller(Protocol):
     """Sends requests to a node."""
 
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
-        """Send a request and return the response."""
+        """Send a request to an endpoint of the node, and return the decoded response."""
         ...
 
     def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncIterator[R]:
-        """Send a request and yield the responses."""
+        """Send a request to a streaming endpoint of the node, and yield each decoded event."""
         ...
 
 
 class Endpoint(Generic[P, Q, R]):
-    """Declaration of an endpoint; `Get`, `Post` and `Stream` give it their defaults.
+    """The declaration of an HTTP endpoint, from which route, client method and OpenAPI follow.
+
+    The subclasses `Get`, `Post` and `Stream` set the defaults.
 
     Attributes:
-        name: name of the attribute.
-        path: may contain `{name}` for fields of the request.
-        request, response: types. The response is text if `media_type` is not JSON.
-        text: one-line description.
-        scope: access that a caller needs.
-        media_type: media type of the response.
-        is_slow: it may take minutes, and is cancelled when the node stops.
+        name: The name of the class attribute that holds the declaration.
+        path: The URL path, which may contain `{name}` for fields of the request.
+        request, response: The types of both. The response is text if `media_type` is not JSON.
+        text: A description in one line.
+        scope: The access that a caller needs.
+        media_type: The media type of the response.
+        is_slow: Whether a request may take minutes. It is then cancelled when the node stops.
     """
 
     name: str
@@ -74,14 +76,14 @@ class Endpoint(Generic[P, Q, R]):
 
     @property
     def is_probe(self) -> bool:
-        """True if status 503 is a regular response."""
+        """True for a health endpoint, for which status 503 is a regular answer, not an error."""
         return issubclass(get_origin(self.response) or self.response, Probe)
 
     def make_request(self, *args: P.args, **kwargs: P.kwargs) -> Q:
-        """Make a request from its fields.
+        """Build the endpoint's request object from the values of its fields.
 
         Raises:
-            ConfigError: a text has control characters.
+            ConfigError: A text contains control characters.
         """
         try:
             return self.request(*args, **kwargs)
@@ -89,9 +91,11 @@ class Endpoint(Generic[P, Q, R]):
             raise ConfigError(str(error)) from None
 
     def target(self, parameters: Mapping[str, object]) -> str:
-        """Return path and query of a GET request."""
+        """Return the URL path and query string of a GET request with these parameters."""
         path = self.path.format_map({name: quote(str(parameters[name]), "") for name in parameters})
-        query = {name: one for name, one in parameters.items() if f"{{{name}}}" not in self.path}
+        query = {
+            name: value for name, value in parameters.items() if f"{{{name}}}" not in self.path
+        }
         return f"{path}?{urlencode(query)}" if query else path
 
 

@@ -4,8 +4,9 @@ Each running node keeps a small file in a directory that only its user can enter
 token, so the user does not have to give it. If another user owned the directory, tokens could be
 read or sent to a wrong address, so nodes and commands both check it.
 
-The directory is that of the user's login session. It goes away with the last session, and without
-one there is a temporary directory, which may be cleaned. So nodes look after their files.
+The directory belongs to the user's login session, and goes away with the last session. Without a
+session, a temporary directory is used, which may be cleaned. So nodes check that their files still
+exist.
 
 An agent that systemd runs keeps its file in /run, where only root can create directories. So root
 finds it, too.
@@ -31,26 +32,28 @@ _OF_SYSTEMD = Path("/run/peerupgrade/peerupgrade")  # RuntimeDirectory= of the u
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """A node of this user that runs on this machine."""
+    """A running node on this machine, as it describes itself in a file for commands to find."""
 
     cluster: str
     name: str
     url: str
     pid: int
     token: str = field(repr=False)
-    certificate: str = ""  # path; "": the node does not use TLS
-    started: str = field(default="", repr=False, compare=False)  # see `_started`; "": unknown
+    certificate: str = ""  # a path, or "" if the node does not use TLS
+    # Start time of the process, or "" if unknown.
+    started: str = field(default="", repr=False, compare=False)
 
 
 def publish(cluster: str, name: str, url: str, token: str, certificate: str = "") -> Path | None:
     """Let commands on this machine find the node of this process.
 
     Returns:
-        The file, for `withdraw`; None if another running process has published the same name.
+        The path of the written file, for `withdraw`, or None if another running process has
+        published the same name.
 
     Raises:
-        ConfigError: another user owns the directory or can enter it.
-        OSError: it could not be written.
+        ConfigError: Another user owns the directory or can enter it.
+        OSError: The file could not be written.
     """
     # Names cannot contain "@", so two nodes never get the same file.
     file = f"{name}@{cluster}.json"
@@ -68,8 +71,8 @@ def write_private_file(name: str, text: str) -> Path:
     """Write a file that only this user can read, and return its path.
 
     Raises:
-        ConfigError: another user owns the directory or can enter it.
-        OSError: it could not be written.
+        ConfigError: Another user owns the directory or can enter it.
+        OSError: The file could not be written.
     """
     directory = _private_directory()
     descriptor, draft = tempfile.mkstemp(dir=directory)  # its mode is 0600
@@ -81,29 +84,29 @@ def write_private_file(name: str, text: str) -> Path:
 
 
 def withdraw(path: Path) -> None:
-    """Remove the file, unless another process has replaced it."""
+    """Remove the file that announces this node to commands, unless another process replaced it."""
     running = _read(path)
     if running is not None and running.pid == os.getpid():
         path.unlink(missing_ok=True)
 
 
 def find() -> list[Running]:
-    """Return the running nodes, sorted by cluster and name.
+    """Return this user's running nodes on this machine, sorted by cluster and name.
 
     Raises:
-        ConfigError: another user owns the directory or can enter it.
+        ConfigError: Another user owns the directory of the nodes' files or can enter it.
     """
     directory = directory_of_nodes()
     if directory.exists():
         _check(directory)
     paths = {path for place in (directory, _OF_SYSTEMD) for path in _files(place)}
     read = map(_read, paths)
-    found = [running for running in read if running is not None and _is_running(running)]
-    return sorted(found, key=lambda one: (natural_key(one.cluster), natural_key(one.name)))
+    nodes = [running for running in read if running is not None and _is_running(running)]
+    return sorted(nodes, key=lambda node: (natural_key(node.cluster), natural_key(node.name)))
 
 
 def is_published(path: Path) -> bool:
-    """Check that a file is where commands look for it."""
+    """Check that the file announcing a node still exists, and is where commands look for it."""
     return path.parent == directory_of_nodes() and path.exists()
 
 
@@ -154,7 +157,7 @@ def _check(directory: Path) -> None:
 
 
 def _read(path: Path) -> Running | None:
-    """Read a file; None if it is gone or invalid."""
+    """Read the file that announces a node; return None if it is gone or invalid."""
     try:
         return msgspec.json.decode(bounded.file_bytes(path), type=Running)
     except (OSError, msgspec.MsgspecError):
@@ -162,7 +165,7 @@ def _read(path: Path) -> Running | None:
 
 
 def _is_running(running: Running) -> bool:
-    """Check that its process lives; after a crash, another one may have got the same id."""
+    """Check that a node's process still runs, and that its id was not reused by another one."""
     try:
         os.kill(running.pid, 0)
     except (ProcessLookupError, PermissionError):  # it has ended, or belongs to another user

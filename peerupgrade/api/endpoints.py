@@ -28,7 +28,7 @@ _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class NodeOperations:
-    """The answering node."""
+    """The endpoints about the node that answers the request, such as its health and metrics."""
 
     live = Get(
         "/livez",
@@ -84,7 +84,7 @@ class NodeOperations:
 
 
 class PageOperations:
-    """Pages for browsers."""
+    """The endpoints that serve the live page and the guide to browsers."""
 
     guide = Get(
         "/guide",
@@ -142,7 +142,7 @@ class PageOperations:
 
 
 class ClusterOperations:
-    """The cluster and its acting version."""
+    """The endpoints that show the state of the cluster, and control its acting version."""
 
     cluster = Get(
         "/v1/cluster", NoParameters, status.Cluster, "Show the cluster record and a summary."
@@ -186,7 +186,7 @@ class ClusterOperations:
 
 
 class MemberOperations:
-    """Members."""
+    """The endpoints that list, check and exclude members, and permit taking them down."""
 
     members = Get("/v1/members", NoParameters, Members, "List the members.")
     topology = Get(
@@ -223,7 +223,7 @@ class MemberOperations:
 
 
 class DataOperations:
-    """Shared data."""
+    """The endpoints that control the conversion and the partitions of shared data."""
 
     pause_data = Post("/v1/data/pause", Reason, status.ClusterRecord, "Pause data conversion.")
     resume_data = Post("/v1/data/resume", Author, status.ClusterRecord, "Resume data conversion.")
@@ -244,7 +244,7 @@ class DataOperations:
 
 
 class UpgradeOperations:
-    """Rollouts and downgrades."""
+    """The endpoints that plan, start, show and control rollouts and downgrades."""
 
     upgrade = Get(
         "/v1/upgrade",
@@ -329,7 +329,7 @@ class Contract(
     DataOperations,
     UpgradeOperations,
 ):
-    """The endpoints, as attributes."""
+    """All endpoints of the HTTP API as class attributes, which `Client` inherits as methods."""
 
 
 ENDPOINTS: tuple[Endpoint[Any, Any, Any], ...] = tuple(

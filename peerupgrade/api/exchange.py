@@ -25,12 +25,14 @@ async def exchange(
     silence_max_s: float,
     tls: ssl.SSLContext | None,
 ) -> AsyncGenerator[tuple[int, AsyncIterator[bytes]]]:
-    """Send a request, and yield the status and the body of the response; `tls`: None for HTTP.
+    """Send an HTTP request on a new connection, and yield the response's status and body.
+
+    Without a `tls` context, the connection is plain HTTP.
 
     Raises:
-        OSError: the connection failed.
-        TimeoutError: nothing was received for `silence_max_s`.
-        h11.ProtocolError: the response is not HTTP.
+        OSError: The connection failed.
+        TimeoutError: Nothing was received for `silence_max_s`.
+        h11.ProtocolError: The response is not HTTP.
     """
     async with asyncio.timeout(silence_max_s):
         reader, writer = await asyncio.open_connection(

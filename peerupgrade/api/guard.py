@@ -1,4 +1,4 @@
-"""Access control, and errors as JSON.
+"""Access control for the HTTP API, and the conversion of errors to JSON responses.
 
 Theory of operation: a node on loopback answers every local program, but not web pages in a local
 browser. A page cannot forge two headers: `Host` has the name of its own site, even if that name
@@ -33,11 +33,14 @@ from peerupgrade.wire.packet_guards import SourceLimits
 
 _log = logging.getLogger(__name__)
 
-_REQUESTS_PER_S, _REQUESTS_BURST = 50, 500  # of one client on another machine
+_REQUESTS_PER_S, _REQUESTS_BURST = 50, 500  # the limit for each client on another machine
 
 
 class HttpError(Exception):
-    """When: the request itself is wrong. State after: unchanged. What to do: correct it."""
+    """When: an HTTP request is invalid or not allowed. State after: unchanged.
+
+    What to do: correct the request.
+    """
 
     def __init__(self, status: int, message: str, hint: str = "") -> None:
         super().__init__(message)
@@ -46,11 +49,11 @@ class HttpError(Exception):
 
 
 class Guard:
-    """Refuses requests that are not allowed.
+    """Refuses HTTP requests without a sufficient token, from foreign web pages, or too frequent.
 
     Args:
-        tokens: that allow something; without any, changes are refused.
-        loopback: only this machine can reach the server.
+        tokens: The accepted tokens. Without any, all changes are refused.
+        loopback: Whether only this machine can reach the server.
     """
 
     def __init__(self, tokens: Sequence[Token], *, loopback: bool) -> None:
@@ -59,10 +62,13 @@ class Guard:
         self._limits = SourceLimits(_REQUESTS_PER_S, _REQUESTS_BURST)
 
     def check(self, request: web.Request, scope: Scope) -> str:
-        """Check one request, and return the name of its token.
+        """Check that a request may use an endpoint that needs the access `scope`.
+
+        Returns:
+            The name of the request's token, or "" if there is no named token.
 
         Raises:
-            HttpError: it is not allowed.
+            HttpError: The request is not allowed.
         """
         if not self._loopback:
             self._check_rate(request)
@@ -142,7 +148,7 @@ def _no_token(request: web.Request, tokens: Sequence[Token]) -> HttpError:
 
 @web.middleware
 async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Convert every error to a response."""
+    """Run a request's handler, and turn any exception into a JSON error response."""
     try:
         return await handler(request)
     except HttpError as error:

@@ -65,7 +65,10 @@ async def open_listener(listen: str) -> Listener:
 
 
 async def _bind(host: str, port: int) -> list[socket.socket]:
-    """Listen at every address of a host that this machine has; `localhost` may lack ::1."""
+    """Listen at every IP address of a host name, skipping those that this machine lacks.
+
+    For example, `localhost` may resolve to ::1 on a machine without IPv6.
+    """
     addresses = await asyncio.get_running_loop().getaddrinfo(
         host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )

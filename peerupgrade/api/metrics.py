@@ -38,12 +38,12 @@ _Label = TypeVar("_Label", bound=str)
 
 
 class MetricName(Described):
-    """All metrics, without their prefix `peerupgrade_`, and with their labels."""
+    """The Prometheus metrics: each one's name without `peerupgrade_`, meaning and labels."""
 
     labels: tuple[str, ...]
 
     def __new__(cls, value: str, meaning: str, *labels: str) -> Self:
-        """Declare a metric."""
+        """Create a member of the enumeration from a metric's name, help text and label names."""
         name = str.__new__(cls, value)
         name._value_ = value
         name.meaning, name.labels = meaning, labels
@@ -121,7 +121,10 @@ class MetricName(Described):
 
 
 def metrics_text(view: NodeView) -> str:
-    """Export all metrics of a node; only the master knows those of the members."""
+    """Return a node's metrics in the text format of Prometheus.
+
+    Only the master exports the metrics that count members.
+    """
     status = view.status()
     families = [
         *_node(status),
@@ -135,7 +138,7 @@ def metrics_text(view: NodeView) -> str:
 
 
 class _Collector:
-    """Gives the metrics to the registry of the library."""
+    """Hands ready-made metrics to a `prometheus_client` registry."""
 
     def __init__(self, families: Iterable[Metric]) -> None:
         self._families = families
@@ -203,10 +206,14 @@ def _record(record: ClusterRecord, now_ms: int) -> Iterator[Metric]:
 
 def _members(snapshot: Snapshot) -> Iterator[Metric]:
     states = groups.by_membership(snapshot)
-    by_state = [({"membership": str(one)}, len(states.get(one, ()))) for one in MembershipState]
+    by_state = [
+        ({"membership": str(state)}, len(states.get(state, ()))) for state in MembershipState
+    ]
     yield _labelled(MetricName.MEMBERS, by_state)
-    installed = sorted((one.text, len(names)) for one, names in groups.by_installed(snapshot))
-    by_version = [({"installed": one}, count) for one, count in installed]
+    installed = sorted(
+        (version.text, len(names)) for version, names in groups.by_installed(snapshot)
+    )
+    by_version = [({"installed": version}, count) for version, count in installed]
     yield _labelled(MetricName.MEMBERS_INSTALLED, by_version)
     yield from _rollout(snapshot)
 
@@ -223,33 +230,33 @@ def _blocker_ages(report: ClusterReport) -> Metric:
 
 
 def _ages(record: ClusterRecord, now_ms: int) -> Metric:
-    """Ages of holds, pauses and the upgrade; without a sample if there are none."""
+    """Build the metric with the age of the current hold, pauses and upgrade, where they exist."""
     rollout = record.rollout
     pauses = {
         "hold": record.hold,
         "data_pause": record.pause,
         "rollout_pause": rollout.pause if rollout is not None else None,
     }
-    found = [
+    samples = [
         ({"what": what, "by": pause.by}, _age_s(pause.at_ms, now_ms))
         for what, pause in pauses.items()
         if pause is not None
     ]
     if record.upgrade is not None:
         started_at_ms = record.upgrade.started_at_ms
-        found.append(({"what": "upgrade", "by": ""}, _age_s(started_at_ms, now_ms)))
-    return _labelled(MetricName.AGE, found)
+        samples.append(({"what": "upgrade", "by": ""}, _age_s(started_at_ms, now_ms)))
+    return _labelled(MetricName.AGE, samples)
 
 
 def _rollout(snapshot: Snapshot) -> Iterator[Metric]:
     states = rollout_states(snapshot)
     if states is not None:
-        parts = [({"state": one}, float(count)) for one, count in sorted(states.items())]
-        yield _labelled(MetricName.ROLLOUT_MEMBERS, parts)
+        samples = [({"state": state}, float(count)) for state, count in sorted(states.items())]
+        yield _labelled(MetricName.ROLLOUT_MEMBERS, samples)
 
 
 def _age_s(since_ms: int, now_ms: int) -> float:
-    """Compute an age; 0 if its start is unknown."""
+    """Return the seconds from `since_ms` to `now_ms`, or 0 if the start is unknown."""
     return max(0, now_ms - since_ms) / 1000 if since_ms else 0.0
 
 
@@ -258,7 +265,7 @@ def _gauge(name: MetricName, value: float) -> Metric:
 
 
 def _counter(name: MetricName, values: Mapping[_Label, int]) -> Metric:
-    """Make a counter with the values of its label; "" if it has none."""
+    """Build a counter from its values by label; a metric without a label uses the key ""."""
     family = CounterMetricFamily(f"peerupgrade_{name}", name.meaning, labels=name.labels)
     for label, value in values.items():
         family.add_metric([str(label)] if name.labels else [], value)
@@ -266,7 +273,7 @@ def _counter(name: MetricName, values: Mapping[_Label, int]) -> Metric:
 
 
 def _histogram(name: MetricName, values: Mapping[str, Durations]) -> Metric:
-    """Make a histogram, as `_counter`."""
+    """Build a histogram from durations by label; a metric without a label uses the key ""."""
     family = HistogramMetricFamily(f"peerupgrade_{name}", name.meaning, labels=name.labels)
     for label, durations in values.items():
         buckets = list(durations.buckets())
@@ -275,9 +282,10 @@ def _histogram(name: MetricName, values: Mapping[str, Durations]) -> Metric:
 
 
 def _labelled(name: MetricName, samples: Iterable[tuple[dict[str, str], float]]) -> Metric:
-    old = METRIC_LABELS.get(name, {})  # on the same samples, so that sums stay right
+    # Old label names go on the same samples, so that sums stay right.
+    old = METRIC_LABELS.get(name, {})
     labels = (*name.labels, *old)
     family = GaugeMetricFamily(f"peerupgrade_{name}", name.meaning, labels=labels)
     for values, value in samples:
-        family.add_metric([values[old.get(one, one)] for one in labels], value)
+        family.add_metric([values[old.get(label, label)] for label in labels], value)
     return family

@@ -31,12 +31,12 @@ class ClusterReport:
     """State of the cluster as one node knows it.
 
     Attributes:
-        blockers: reasons why the upgrade has not finished; empty if it has.
-        live: the store answered. If not, this is its state at `as_of_ms`.
-        as_of_ms: unix time.
-        note: why it is not live, or what is wrong with the store; else empty.
-        snapshot: contents of the store; None if it has never answered.
-        now_ms: clock of the store, estimated while it does not answer.
+        blockers: The reasons why the upgrade has not finished; empty if it has.
+        live: Whether the store answered. If not, the report has its state at `as_of_ms`.
+        as_of_ms: The Unix time of the reported state.
+        note: Why the report is not live, or what is wrong with the store; otherwise empty.
+        snapshot: The contents of the store, or None if it has never answered.
+        now_ms: The time on the store's clock, estimated while the store does not answer.
     """
 
     blockers: tuple[Blocker, ...]
@@ -49,7 +49,10 @@ class ClusterReport:
 
 @dataclass(frozen=True, slots=True)
 class NodeEvent:
-    """An event. `revision`: of the newest cluster record that the node knew."""
+    """Something that happened on a node, as listed in its event stream.
+
+    `revision` is the number of the newest cluster record that the node knew then.
+    """
 
     at_ms: int
     node: str
@@ -60,12 +63,12 @@ class NodeEvent:
 
 @dataclass(frozen=True, slots=True)
 class OutputLine:
-    """A line that the program or a step has printed.
+    """A line printed by the agent's program, or by a command of an upgrade step.
 
     Attributes:
-        id: its time, in microseconds since 1970; unique and ascending.
-        source: `program`, or the setting of the step.
-        text: with secrets masked.
+        id: The time of the line in microseconds since 1970, made unique and ascending.
+        source: `program`, or the name of the setting whose command printed the line.
+        text: The line, with secrets masked.
     """
 
     id: int
@@ -75,7 +78,7 @@ class OutputLine:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Result of one check. `hint`: what to do about it."""
+    """The result of one check of `peerupgrade doctor`, with a `hint` on what to do about it."""
 
     level: Literal["ok", "warning", "error"]
     subject: str
@@ -84,7 +87,10 @@ class Finding:
 
 
 class NodeView(Protocol):
-    """A node as the API sees it; `runtime.operations.Operations` documents the methods."""
+    """The operations that the HTTP API needs from the node that it serves.
+
+    `runtime.operations.Operations` implements and documents the methods.
+    """
 
     @property
     def scheme(self) -> Scheme: ...

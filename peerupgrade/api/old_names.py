@@ -1,8 +1,8 @@
 """Old names in requests and responses of the HTTP interface, and so in what commands print as JSON.
 
-Old fields are in responses beside those of today. Where an old name means something else today, the
-newer meaning stays. The tables are here and not in `compat`, because they refer to the types of the
-API, which that package may not import.
+Responses contain the old fields beside the current ones. Where an old name means something else
+now, the newer meaning wins. The tables are here and not in `compat`, because they refer to the
+types of the API, which that package may not import.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ def _option(name: str) -> _Value:
 # Condition of a node, as gossip sees it.
 _CONDITIONS = {"suspected": "suspect", "unknown": "unheard"}
 _STRATEGY = ("canary", "soak_s", "one_zone", "windows", "failures", "bake_s", "on_unhealthy")
-# Type of a part of a response -> old field -> field of today, or function of the part.
+# For each response type, maps an old field to the current field, or to a function that computes its
+# value.
 _RESPONSES: Mapping[type, Mapping[str, str | _Value]] = {
     upgrade.Admission: {"standing": "membership"},
     upgrade.Batch: {"begins_at": "starts_at", "begins_at_ms": "starts_at_ms"},
@@ -67,14 +68,16 @@ _RESPONSES: Mapping[type, Mapping[str, str | _Value]] = {
         "hands_over": "resigns",
     },
     members.Reachability: {
-        "condition": lambda one: _CONDITIONS.get(one.gossip_state, one.gossip_state),
+        "condition": lambda node: _CONDITIONS.get(node.gossip_state, node.gossip_state),
         "judged_by": "reported_by",
         "last_heard_s": "last_contact_s",
     },
     status.RequestedDowngrade: {"begun": "started"},
     upgrade.Rollout: {
-        "budget": lambda one: 1 if _percentage(one.strategy) else _option("budget")(one),
-        "budget_percent": lambda one: _percentage(one.strategy),
+        "budget": lambda rollout: (
+            1 if _percentage(rollout.strategy) else _option("budget")(rollout)
+        ),
+        "budget_percent": lambda rollout: _percentage(rollout.strategy),
         **{name: _option(name) for name in _STRATEGY},
         "returning": "rolling_back",
     },
@@ -102,39 +105,40 @@ _REQUESTS = {requests.ResolveParked: {"verdict": "action"}}
 
 
 def encode(response: object) -> bytes:
-    """Encode a response as JSON, with its old fields."""
-    found = _with_old_fields(response)
+    """Encode a response as JSON, adding the fields under which older releases sent its values."""
+    fields = _with_old_fields(response)
     if type(response) is status.ClusterRecord:
         # Endpoints that change the cluster record once returned it in a field.
-        found["cluster"] = dict(found)
-    return msgspec.json.encode(found)
+        fields["cluster"] = dict(fields)
+    return msgspec.json.encode(fields)
 
 
 def _with_old_fields(value: Any) -> Any:
     if isinstance(value, Struct):
-        found = {name: _with_old_fields(getattr(value, name)) for name in value.__struct_fields__}
+        fields = {name: _with_old_fields(getattr(value, name)) for name in value.__struct_fields__}
         for old, new in _old_fields(type(value)).items():
-            found[old] = found[new] if isinstance(new, str) else new(value)
-        return found
-    return [_with_old_fields(one) for one in value] if isinstance(value, tuple) else value
+            fields[old] = fields[new] if isinstance(new, str) else new(value)
+        return fields
+    return [_with_old_fields(item) for item in value] if isinstance(value, tuple) else value
 
 
 @cache
 def _old_fields(kind: type) -> Mapping[str, str | _Value]:
-    found = dict[str, str | _Value]()
-    for one in kind.__mro__:
-        found |= _RESPONSES.get(one, {})
-    return found
+    fields = dict[str, str | _Value]()
+    for base in kind.__mro__:
+        fields |= _RESPONSES.get(base, {})
+    return fields
 
 
 def rename_parameters(kind: Any, given: Any) -> Any:
-    """Give the parameters of a request their names of today."""
+    """Translate the parameters of a request from the names of older releases to current ones."""
     if not isinstance(given, dict):
         return given
     for old, new in _REQUESTS.get(kind, {}).items():
         if old in given:
             given.setdefault(new, given.pop(old))
-    if "strategy" in kind.__struct_fields__:  # its options were parameters
+    # Older releases took the options of a strategy as separate parameters.
+    if "strategy" in kind.__struct_fields__:
         options = {name: given.pop(name) for name in OPTIONS.keys() & given.keys()}
         if options:
             given["strategy"] = options | (given.get("strategy") or {})
@@ -142,7 +146,7 @@ def rename_parameters(kind: Any, given: Any) -> Any:
 
 
 def old_headers(response: object) -> Mapping[str, str]:
-    """Return headers that only older releases document."""
+    """Return the HTTP headers that older releases sent with a response, for their clients."""
     if isinstance(response, status.Acting):
         return {"Peerupgrade-Revision": str(response.revision)}
     return {}

@@ -26,8 +26,10 @@ _REF = "#/components/schemas/{name}"
 
 @cache
 def document() -> dict[str, Any]:
-    """Make the OpenAPI 3.1 document."""
-    kinds = {one.request: None for one in ENDPOINTS} | {one.response: None for one in ENDPOINTS}
+    """Build the OpenAPI 3.1 document that describes all endpoints of the HTTP API."""
+    kinds = {endpoint.request: None for endpoint in ENDPOINTS} | {
+        endpoint.response: None for endpoint in ENDPOINTS
+    }
     structs = [kind for kind in kinds if isinstance(kind, type) and issubclass(kind, Struct)]
     schemas, components = schema_components([Error, *structs], ref_template=_REF)
     refs = dict(zip([Error, *structs], schemas, strict=True))
@@ -117,7 +119,7 @@ def _describe_fields(components: dict[str, Any]) -> None:
 
 
 def _subclasses(kind: type) -> set[type]:
-    found: set[type] = set(kind.__subclasses__())
-    for one in tuple(found):
-        found |= _subclasses(one)
-    return found
+    subclasses: set[type] = set(kind.__subclasses__())
+    for subclass in tuple(subclasses):
+        subclasses |= _subclasses(subclass)
+    return subclasses

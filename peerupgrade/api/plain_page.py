@@ -12,7 +12,7 @@ from peerupgrade.guide.html import make_document
 
 
 def plain_page(cluster: Cluster, members: Members, why: Why) -> str:
-    """Make the page."""
+    """Render the status of the cluster as an HTML page for browsers without JavaScript."""
     headline = make_headline(why.blockers, None, members.members, members.now_ms)
     facts = (
         ("acting version", cluster.acting or "none yet"),
@@ -23,10 +23,16 @@ def plain_page(cluster: Cluster, members: Members, why: Why) -> str:
         ("as of", cluster.as_of or "-"),
     )
     rows = (
-        (one.name, one.zone, one.installed, one.operating or "-", one.state.replace("_", " "))
-        for one in members.members
+        (
+            member.name,
+            member.zone,
+            member.installed,
+            member.operating or "-",
+            member.state.replace("_", " "),
+        )
+        for member in members.members
     )
-    waits = ((one.subject, one.evidence, one.remedy) for one in why.blockers or ())
+    waits = ((blocker.subject, blocker.evidence, blocker.remedy) for blocker in why.blockers or ())
     return make_document(
         "Status",
         f"<h1>Status</h1>\n<p><strong>{escape(headline.text)}</strong></p>\n"

@@ -1,4 +1,4 @@
-"""Draws a raise: how many members had come to each of its phases, over time."""
+"""Draws a rise of the acting version: how many members had reached each phase, over time."""
 
 from __future__ import annotations
 
@@ -49,25 +49,28 @@ class _Area:
 
     @property
     def bottom(self) -> int:
-        """Where no member has come."""
+        """The y coordinate of the lower edge of the chart, which stands for zero members."""
         return self.top + _CURVES_HEIGHT
 
     @property
     def right(self) -> int:
-        """Where the time ends."""
+        """The x coordinate of the right edge of the chart, where the time axis ends."""
         return self.width - _RIGHT
 
     def x(self, ms: float) -> float:
-        """Return the place of a moment."""
+        """Return the x coordinate of a time in milliseconds."""
         return _LEFT + (self.right - _LEFT) * min(1.0, ms / self.end_ms)
 
     def y(self, share: float) -> float:
-        """Return the place of a share of the members."""
+        """Return the y coordinate of a share of the members, from 0 to 1."""
         return self.bottom - _CURVES_HEIGHT * share
 
 
 def raise_picture(timeline: RaiseTimeline, width: int = WIDTH) -> str:
-    """Return the picture as SVG, legible on light and dark backgrounds; `width`: in pixels."""
+    """Draw how the nodes switched to a new acting version, as an SVG `width` pixels wide.
+
+    The picture is legible on light and dark backgrounds.
+    """
     version = timeline.version
     title = (
         f"{timeline.nodes:,} nodes switch from {timeline.before} to {timeline.version}"
@@ -116,7 +119,7 @@ def raise_picture(timeline: RaiseTimeline, width: int = WIDTH) -> str:
 
 
 def draw_text(x: float, y: float, words: str, kind: str = "", anchor: str = "start") -> str:
-    """Return a text of a picture."""
+    """Return an SVG `<text>` element at a position; `kind` is its CSS class."""
     place = f'x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}"'
     return f'<text {place} class="{kind}">{escape(escape_control_characters(words))}</text>'
 
@@ -136,7 +139,7 @@ def _axes(area: _Area, nodes: int) -> Iterator[str]:
 
 
 def round_interval(at_least: float) -> float:
-    """Return a round distance between the marks of an axis."""
+    """Return the smallest round tick spacing (1, 2 or 5 times a power of ten) >= `at_least`."""
     power = 0.1
     while True:
         for interval in _AXIS_INTERVALS:
@@ -155,7 +158,7 @@ def _moment(area: _Area, at_ms: float, words: str) -> Iterator[str]:
 
 
 def _curve(area: _Area, kind: str, times_ms: Sequence[float]) -> Iterator[str]:
-    """Draw how many had done something at each moment."""
+    """Yield an SVG step curve of how many members had reached a phase at each moment."""
     if not times_ms:
         return
     segments = [f"M{area.x(times_ms[0]):.1f},{area.bottom}"]

@@ -47,7 +47,7 @@ _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same na
 
 
 def freshness(report: ClusterReport) -> dict[str, Any]:
-    """Make the fields of `Freshness`."""
+    """Return the response fields that say whether the store answered, and how old the data is."""
     return asdict(
         Freshness(
             live=report.live,
@@ -59,7 +59,7 @@ def freshness(report: ClusterReport) -> dict[str, Any]:
 
 
 def newest_record(report: ClusterReport, node: NodeStatus) -> ClusterRecord | None:
-    """Return the record of the store, or that of the node if it is newer."""
+    """Return the newer of the cluster record in the store's snapshot and the node's own copy."""
     stored = report.snapshot.record if report.snapshot is not None else None
     if stored is None or node.record is None:
         return stored or node.record
@@ -67,26 +67,26 @@ def newest_record(report: ClusterReport, node: NodeStatus) -> ClusterRecord | No
 
 
 def _text(version: Version | None) -> str | None:
-    """Return the text of a version."""
+    """Return a version as text, and None as None."""
     return None if version is None else str(version)
 
 
 def _health(member: Member) -> status.Health | None:
-    """Convert the health of a member's program; None if it is not probed."""
+    """Convert the health of a member's program to its API form; None if it is not probed."""
     if member.health is None:
         return None
     return status.Health.of(member.health, since_ms=member.health_since_ms)
 
 
 def _blockers(blockers: Iterable[Blocker]) -> tuple[status.Blocker, ...]:
-    return tuple(status.Blocker.of(one, urgent=one.is_urgent) for one in blockers)
+    return tuple(status.Blocker.of(blocker, urgent=blocker.is_urgent) for blocker in blockers)
 
 
 # --- the node and its cluster ---------------------------------------------------------------------
 
 
 def node_response(node: NodeStatus) -> status.NodeInfo:
-    """Make the response of `/v1/node`."""
+    """Build the response of `/v1/node`, which is the status of the answering node."""
     return status.NodeInfo.of(
         node,
         lowest_supported=node.lowest,
@@ -98,7 +98,7 @@ def node_response(node: NodeStatus) -> status.NodeInfo:
 
 
 def acting_response(node: NodeStatus, record: ClusterRecord) -> status.Acting:
-    """Make the response of `/v1/acting`."""
+    """Build the response of `/v1/acting`, which tells a program the version to behave as."""
     return status.Acting.of(
         record,
         operating=node.operating,
@@ -114,13 +114,10 @@ def cluster_response(
     gossip: GossipView | None,
     listed: Iterable[members.Member] | None = None,
 ) -> status.Cluster:
-    """Make the response of `/v1/cluster`; without the store, it has only what the node knows.
+    """Build the response of `/v1/cluster`, a summary of the cluster's state.
 
-    Args:
-        report: state of the cluster.
-        node: status of the node.
-        gossip: state of its gossip.
-        listed: the result of `member_list`, if the caller needs it as well.
+    If the store has never answered, the response has only what the node itself knows. A caller that
+    already has the result of `member_list` passes it as `listed`, to save work.
     """
     record, snapshot = newest_record(report, node), report.snapshot
     shown = cluster_record(record)
@@ -145,9 +142,9 @@ def cluster_response(
             str(version): by_version[version] for version in sorted(by_version, reverse=True)
         },
         degraded=tuple(
-            status.DegradedMember.of(one)
-            for one in (listed if listed is not None else member_list(report, record, gossip))
-            if one.registered and one.state != "serving"
+            status.DegradedMember.of(member)
+            for member in (listed if listed is not None else member_list(report, record, gossip))
+            if member.registered and member.state != "serving"
         ),
         collections=tuple(
             map(_collection_progress, progress.conversion_progress(snapshot, snapshot.now_ms))
@@ -158,7 +155,7 @@ def cluster_response(
 
 
 def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
-    """Convert the cluster record. Before there is one, all fields have their defaults."""
+    """Convert the cluster record to its API form; for None, all fields have their defaults."""
     known = record if record is not None else ClusterRecord(generation="")
     downgrade = repartition = None
     if known.downgrade is not None:
@@ -184,7 +181,10 @@ def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
 
 
 def why_response(report: ClusterReport, refused: Sequence[str] = ()) -> status.Why:
-    """Make the response of `/v1/why`; `refused`: what receivers of notifications have answered."""
+    """Build the response of `/v1/why`, which lists why an upgrade has not finished.
+
+    `refused` has the error answers of receivers that have refused notifications.
+    """
     blockers = _blockers(report.blockers)
     return status.Why(**freshness(report), blockers=blockers, refused_notifications=tuple(refused))
 
@@ -210,7 +210,7 @@ def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
 
 
 def raise_response(timeline: RaiseTimeline) -> status.Raise:
-    """Convert the times of one raise."""
+    """Convert the timings of one rise of the acting version to their API form."""
     slowest = (status.SlowMember(name=name, confirmed_ms=ms) for name, ms in timeline.slowest)
     return status.Raise.of(timeline, slowest=slowest)
 
@@ -221,7 +221,7 @@ def raise_response(timeline: RaiseTimeline) -> status.Raise:
 def members_response(
     report: ClusterReport, node: NodeStatus, gossip: GossipView | None
 ) -> members.Members:
-    """Make the response of `/v1/members`."""
+    """Build the response of `/v1/members`, which lists members, exclusions and slots."""
     snapshot = report.snapshot
     excluded = snapshot.excluded if snapshot is not None else {}
     slots = snapshot.slots if snapshot is not None else {}
@@ -242,7 +242,7 @@ def members_response(
 def member_list(
     report: ClusterReport, record: ClusterRecord | None, gossip: GossipView | None
 ) -> list[members.Member]:
-    """List the members by name, including nodes that gossip but are not members."""
+    """List all members in name order, and the nodes that are known only through gossip."""
     stored = report.snapshot.members if report.snapshot is not None else {}
     sightings = gossip.sightings if gossip is not None else {}
     return [
@@ -265,27 +265,27 @@ def member_response(
     snapshot = report.snapshot
     known = snapshot.members.get(name) if snapshot is not None else None
     seen = gossip.sightings.get(name) if gossip is not None else None
-    one = _member(name, known)
+    response = _member(name, known)
     if seen is not None and _is_newer(seen.heartbeat, known, live=report.live):
-        one = replace(one, source="gossip", **_announced(seen.heartbeat))
-    one = replace(
-        one,
+        response = replace(response, source="gossip", **_announced(seen.heartbeat))
+    response = replace(
+        response,
         registered=None if snapshot is None else known is not None,
         has_slot=snapshot is not None and name in snapshot.slots,
         master=record is not None and name == record.master,
         **asdict(_reachability(seen, gossips=gossip is not None)),
     )
     last_contact_ms = gossip.unreachable_since_ms(name, report.now_ms) if gossip is not None else 0
-    return _with_state(one, program_service(known) if known else None, last_contact_ms)
+    return _with_state(response, program_service(known) if known else None, last_contact_ms)
 
 
 def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
-    """Check whether a node's announcement is newer than the data of the store."""
+    """Check whether a node's gossip heartbeat is more current than the store's entry for it."""
     return known is None or (not live and heartbeat.incarnation >= known.incarnation)
 
 
 def _member(name: str, member: Member | None) -> members.Member:
-    """Convert a member without its token, which is the proof of its identity."""
+    """Convert a member to its API form, without the secret token that proves its identity."""
     if member is None:
         return members.Member(name=name)
     return members.Member(
@@ -319,7 +319,7 @@ def _is_draining(member: Member) -> bool:
 def _with_state(
     member: members.Member, program: Service | None, last_contact_ms: int
 ) -> members.Member:
-    """Add the worst known state of a member, and when it started."""
+    """Return a member with `state` set to the worst that is known of it, and when that began."""
     state, since_ms = member.membership, member.changed_at_ms
     if member.gossip_state in ("suspected", "failed"):
         state, since_ms = member.gossip_state, last_contact_ms
@@ -331,7 +331,7 @@ def _with_state(
 
 
 def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Topology:
-    """Make the response of `/v1/topology`."""
+    """Build the response of `/v1/topology`: the reachability of nodes by zone, and traffic."""
     zones: dict[str, list[members.GossipNode]] = {}
     for name in sort_naturally(gossip.sightings):
         seen = gossip.sightings[name]
@@ -355,7 +355,7 @@ def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Top
 
 
 def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
-    """Make the fields that a node announces; `GossipNode` and `Member` share them."""
+    """Return the response fields whose values come from a node's gossip heartbeat."""
     return {
         "incarnation": heartbeat.incarnation,
         "membership": str(heartbeat.membership),
@@ -368,7 +368,7 @@ def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
 
 
 def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachability:
-    """Convert the state of a node as the answering node's gossip sees it."""
+    """Describe whether a node is reachable, as seen by the gossip of the answering node."""
     if seen is None:
         return members.Reachability(gossip_state="unknown" if gossips else None)
     condition = seen.heartbeat.condition
@@ -384,53 +384,53 @@ def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachabili
 # --- shared data and the application's hooks ------------------------------------------------------
 
 
-def _collection_progress(one: progress.CollectionProgress) -> conversion.CollectionProgress:
-    """Convert the progress of one collection."""
+def _collection_progress(collection: progress.CollectionProgress) -> conversion.CollectionProgress:
+    """Convert the progress of one collection's data conversion to its API form."""
     return conversion.CollectionProgress(
-        name=one.collection,
-        format=one.target or None,
-        records=one.total,
-        records_by_format=dict(one.view.counts),
-        to_convert=one.left,
-        progress=one.share,
-        remaining_s=one.remaining_s if one.left else None,
-        converter=one.view.converter or None,
-        parked=len(one.view.parked),
-        skipped=one.view.skipped,
+        name=collection.collection,
+        format=collection.target or None,
+        records=collection.total,
+        records_by_format=dict(collection.view.counts),
+        to_convert=collection.left,
+        progress=collection.share,
+        remaining_s=collection.remaining_s if collection.left else None,
+        converter=collection.view.converter or None,
+        parked=len(collection.view.parked),
+        skipped=collection.view.skipped,
     )
 
 
-def _hook_progress(one: progress.HookProgress) -> conversion.StepProgress:
-    """Convert the progress of one hook."""
+def _hook_progress(hook: progress.HookProgress) -> conversion.StepProgress:
+    """Convert the progress of a hook, such as a migration, to its API form."""
     return conversion.StepProgress.of(
-        one.state,
-        units=one.state.total,
-        units_done=one.state.done,
-        progress=one.share,
-        remaining_s=None if one.state.finished else one.remaining_s,
+        hook.state,
+        units=hook.state.total,
+        units_done=hook.state.done,
+        progress=hook.share,
+        remaining_s=None if hook.state.finished else hook.remaining_s,
     )
 
 
 def rehearsal_response(found: Sequence[Rehearsal]) -> conversion.Rehearsal:
-    """Make the response of `/v1/upgrade/rehearse`."""
+    """Build the response of `/v1/upgrade/rehearse`, the result of a trial data conversion."""
     return conversion.Rehearsal(
-        ok=not any(one.failed for one in found),
+        ok=not any(rehearsal.failed for rehearsal in found),
         collections=tuple(map(_collection_rehearsal, found)),
     )
 
 
-def _collection_rehearsal(one: Rehearsal) -> conversion.CollectionRehearsal:
-    """Convert the rehearsal of one collection."""
+def _collection_rehearsal(rehearsal: Rehearsal) -> conversion.CollectionRehearsal:
+    """Convert the result of one collection's trial conversion to its API form."""
     return conversion.CollectionRehearsal.of(
-        one,
-        name=one.collection,
-        format=one.target,
-        records=sum(one.records.values()),
-        records_by_format=one.records,
-        reversible=one.is_reversible,
-        unkept=sorted(one.unkept),
-        before_bytes=one.bytes_before,
-        after_bytes=one.bytes_after,
+        rehearsal,
+        name=rehearsal.collection,
+        format=rehearsal.target,
+        records=sum(rehearsal.records.values()),
+        records_by_format=rehearsal.records,
+        reversible=rehearsal.is_reversible,
+        unkept=sorted(rehearsal.unkept),
+        before_bytes=rehearsal.bytes_before,
+        after_bytes=rehearsal.bytes_after,
     )
 
 
@@ -438,11 +438,11 @@ def _collection_rehearsal(one: Rehearsal) -> conversion.CollectionRehearsal:
 
 
 def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrade.Upgrade:
-    """Make the response of `/v1/upgrade`."""
+    """Build the response of `/v1/upgrade`: the current rollout, and the last that ended."""
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
     view = None
-    if snapshot is not None:  # which may have been read a while ago
+    if snapshot is not None:  # it may have been read a while ago, so its clock is updated
         view = rollout_view(snapshot.updated(now_ms=report.now_ms))
     return upgrade.Upgrade(
         **freshness(report),
@@ -457,9 +457,9 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
 
 
 def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
-    found, differ = releases_text(snapshot.members.values() if snapshot is not None else ())
+    releases, differ = releases_text(snapshot.members.values() if snapshot is not None else ())
     if differ:
-        yield f"peerupgrade itself is being upgraded: {found}"
+        yield f"peerupgrade itself is being upgraded: {releases}"
 
 
 def _warnings(view: RolloutView) -> tuple[str, ...]:
@@ -505,12 +505,12 @@ def _ended(end: EndedRollout | None) -> upgrade.EndedRollout | None:
 
 
 def timeline_response(timeline: RolloutTimeline | None) -> upgrade.Timeline:
-    """Make the response of `/v1/upgrade/timeline`."""
+    """Build the response of `/v1/upgrade/timeline`: when each node ran its upgrade steps."""
     if timeline is None:
         return upgrade.Timeline()
     nodes = (
-        upgrade.TimelineNode(name=name, parts=tuple(map(upgrade.TimelinePart.of, parts)))
-        for name, parts in timeline.nodes.items()
+        upgrade.TimelineNode(name=name, parts=tuple(map(upgrade.TimelinePart.of, periods)))
+        for name, periods in timeline.nodes.items()
     )
     return upgrade.Timeline.of(timeline, duration_s=timeline.lasted_s, nodes=nodes)
 
@@ -519,7 +519,7 @@ def timeline_response(timeline: RolloutTimeline | None) -> upgrade.Timeline:
 
 
 def plan_response(report: ClusterReport, plan: Plan, no_rehearsal: str) -> upgrade.UpgradePlan:
-    """Make the response of `/v1/upgrade/plan`."""
+    """Build the response of `/v1/upgrade/plan`, which says what an upgrade would do."""
     return upgrade.UpgradePlan.of(
         plan,
         **freshness(report),
@@ -527,14 +527,14 @@ def plan_response(report: ClusterReport, plan: Plan, no_rehearsal: str) -> upgra
         strategy=options_of(plan.strategy),
         order=map(_planned_node, plan.order),
         batches=(
-            upgrade.Batch.of(one, nodes=one.members, starts_at_ms=one.begins_at_ms)
-            for one in plan.batches
+            upgrade.Batch.of(batch, nodes=batch.members, starts_at_ms=batch.begins_at_ms)
+            for batch in plan.batches
         ),
         starts_at_ms=plan.opens_at_ms,
         duration_s=plan.lasts_s,
         done=map(_planned_node, plan.done),
-        zones=(upgrade.Capacity.of(one, zone=one.name) for one in plan.zones),
-        steps=(upgrade.PlannedSteps.of(one, nodes=one.members) for one in plan.steps),
+        zones=(upgrade.Capacity.of(zone, zone=zone.name) for zone in plan.zones),
+        steps=(upgrade.PlannedSteps.of(hooks, nodes=hooks.members) for hooks in plan.steps),
         collections=map(_planned_conversion, plan.conversions),
         no_rehearsal=no_rehearsal,
         blockers=_blockers(plan.blockers),
@@ -565,7 +565,10 @@ def _planned_conversion(change: PlannedConversion) -> upgrade.PlannedConversion:
 def downgrade_response(
     report: ClusterReport, version: Version, plan: DowngradePlan, strategy: Strategy | None
 ) -> upgrade.DowngradePlan:
-    """Make the response of `/v1/downgrade/plan`; `strategy`: None if nothing is to be installed."""
+    """Build the response of `/v1/downgrade/plan`: whether the cluster can return to `version`.
+
+    `strategy` is None if nothing is to be installed.
+    """
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
     acting = record.acting if record is not None else None
@@ -585,7 +588,7 @@ def downgrade_response(
 def deployment_response(
     report: ClusterReport, versions: tuple[Version, Version], deployment: Deployment
 ) -> upgrade.Deployment:
-    """Make the response of `/v1/can-deploy`."""
+    """Build the response of `/v1/can-deploy`: whether a node with these versions could join."""
     record = report.snapshot.record if report.snapshot is not None else None
     installed, lowest = versions
     refusal = deployment.refusal

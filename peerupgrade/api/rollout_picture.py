@@ -35,7 +35,7 @@ _UNITS = ((3600, "h"), (60, "min"), (1, "s"))
 
 
 def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
-    """Return the picture as SVG, legible on light and dark backgrounds."""
+    """Draw the upgrade steps of each node over time, as SVG for light and dark backgrounds."""
     lasted_s, count = max(timeline.duration_s or 0.0, 1.0), max(1, len(timeline.nodes))
     row = max(_ROW_MIN, min(_ROW_MAX, _ROWS_HEIGHT_MAX / count))
     names = [_short(node.name) if row >= _NAMED_MIN else "" for node in timeline.nodes]
@@ -60,7 +60,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
                 yield bar(part, y + row * 0.1, row * 0.8, f'fill="{COLOURS[part_kind(part)]}"')
 
     def axis() -> Iterator[str]:
-        unit_s, unit = next((one for one in _UNITS if lasted_s >= 3 * one[0]), _UNITS[-1])
+        unit_s, unit = next((entry for entry in _UNITS if lasted_s >= 3 * entry[0]), _UNITS[-1])
         marks = max(3, (width - left) // _AXIS_MARK_WIDTH)
         step = max(1, ceil(round_interval(lasted_s / unit_s / marks)))
         for number in range(0, int(lasted_s / unit_s) + 1, step):
@@ -76,7 +76,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
             draw_text(_MARGIN, 26, f"{cluster}: {timeline.title}", "title"),
             draw_text(_MARGIN, 48, details, "name"),
             *legend,
-            *(bar(one, top, bottom - top, 'class="paused"') for one in timeline.pauses),
+            *(bar(pause, top, bottom - top, 'class="paused"') for pause in timeline.pauses),
             *axis(),
             *rows(),
             "</svg>",
@@ -86,7 +86,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
 
 
 def part_kind(part: TimelinePart) -> str:
-    """Return the step for its colour; "failed" if it has stopped, "" if it is unknown."""
+    """Return the key in `COLOURS` for a bar of the timeline: its step, "failed", or ""."""
     step, _, state = part.what.partition(" ")
     if state in ("failed", "unknown"):
         return "failed"
@@ -99,14 +99,14 @@ def _short(name: str) -> str:
 
 
 def _legend(width: int) -> tuple[list[str], int]:
-    """Return the legend, in as many lines as it needs, and where it ends."""
-    x, y, parts = _MARGIN, _LEGEND_TOP, list[str]()
+    """Return the SVG elements of the legend, wrapped to `width`, and the y coordinate below it."""
+    x, y, elements = _MARGIN, _LEGEND_TOP, list[str]()
     for name in _LEGEND:
         length = 40 + 8 * len(name or "other")
         if x + length > width:
             x, y = _MARGIN, y + _LINE
         look = f'fill="{COLOURS[name]}"' if name in COLOURS else 'class="paused"'
-        parts.append(f'<rect x="{x}" y="{y - 12}" width="14" height="14" {look}/>')
-        parts.append(draw_text(x + 20, y, name or "other"))
+        elements.append(f'<rect x="{x}" y="{y - 12}" width="14" height="14" {look}/>')
+        elements.append(draw_text(x + 20, y, name or "other"))
         x += length
-    return parts, y + _LINE
+    return elements, y + _LINE

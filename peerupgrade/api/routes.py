@@ -92,7 +92,7 @@ def _streams(declared: Stream[Any, Q, R]) -> Callable[[_Generator[Q, R]], _Gener
 
 
 class Handlers:
-    """The handlers for one node."""
+    """The functions that answer the endpoints of the HTTP API for one node."""
 
     def __init__(self, view: NodeView) -> None:
         self._view = view
@@ -194,7 +194,7 @@ class Handlers:
     async def _output(self, request: requests.OutputPage) -> status.Output:
         lines = self._view.output(request.after or 0, request.count)
         return status.Output(
-            lines=tuple(status.OutputLine.of(one, at_ms=one.id // 1000) for one in lines)
+            lines=tuple(status.OutputLine.of(line, at_ms=line.id // 1000) for line in lines)
         )
 
     @_answers(Contract.raises)
@@ -231,7 +231,7 @@ class Handlers:
                 yield status.Event.of(event)
 
     def _watching(self) -> NodeEvent:
-        """Make the first event of a stream, which has the current state."""
+        """Build the first event of an event stream, which states the current acting version."""
         node = self._view.status()
         revision = node.record.revision if node.record else 0
         acting = f"acting at {node.acting}" if node.acting else "no acting version yet"
@@ -290,7 +290,8 @@ class Handlers:
 
     @_answers(Contract.take_slot)
     async def _take_slot(self, request: requests.TakeSlot) -> status.ClusterRecord:
-        if rollout_of(request.by):  # the master would return it
+        # The master would take the slot for a rollout's own, and return it.
+        if rollout_of(request.by):
             raise RefusedError(
                 f"{request.by!r} is the name of a rollout",
                 rule=Rule.NAME_OF_ROLLOUT,
@@ -364,10 +365,10 @@ class Handlers:
     async def _upgrade_timeline(self, _: NoParameters) -> upgrade.Timeline:
         snapshot = (await self._view.report()).snapshot
         for count in _HISTORY_PARTS:
-            found = latest_rollout(await self._view.history(count), snapshot)
-            if found is not None:
+            timeline = latest_rollout(await self._view.history(count), snapshot)
+            if timeline is not None:
                 break
-        return responses.timeline_response(found)
+        return responses.timeline_response(timeline)
 
     @_answers(Contract.upgrade_picture)
     async def _upgrade_picture(self, request: requests.PictureSize) -> str:
@@ -393,7 +394,7 @@ class Handlers:
             raise UnavailableError("the cluster is not known", hint=report.note)
         rehearsals: list[Rehearsal] = []
         no_rehearsal = ""
-        if any(one.counts for one in report.snapshot.collections.values()):
+        if any(collection.counts for collection in report.snapshot.collections.values()):
             try:
                 rehearsals = await self._view.rehearse(request.version, request.sample)
             except (RefusedError, UnavailableError, DataError) as error:
@@ -410,9 +411,9 @@ class Handlers:
             unreachable,
             rehearsals,
             failing=[
-                command_fails(name, one.message, one.hint)
+                command_fails(name, problem.message, problem.hint)
                 for name in sort_naturally(failing.keys() & report.snapshot.members.keys())
-                for one in failing[name]
+                for problem in failing[name]
             ],
         )
         # In a thread, because simulating a large cluster takes a while.
@@ -423,9 +424,12 @@ class Handlers:
     async def _versions(
         self, version: str, lowest: str | None
     ) -> tuple[Version, Version | None, list[str]]:
-        """Read a version, and the lowest version that it supports if that is given or known.
+        """Parse a version, and find the lowest version that it supports.
 
-        The list has a warning if the node's command cannot tell, perhaps before the download.
+        Returns:
+            The version, the lowest supported version if it was given or the node can tell, and a
+            list of warnings. There is a warning if the node's `lowest_supported_command` fails,
+            perhaps because the release is not downloaded yet.
         """
         scheme = self._view.scheme
         if lowest:
@@ -521,7 +525,7 @@ class Handlers:
 
 @contextmanager
 def _unusable() -> Iterator[None]:
-    """Respond with 422 where a value cannot be used."""
+    """Turn a `ConfigError` in the block into status 422, because the client sent a bad value."""
     try:
         yield
     except ConfigError as error:
@@ -540,10 +544,10 @@ def _strategy(options: StrategyChanges | None) -> Strategy:
 
 
 def _live_snapshot(report: ClusterReport) -> Snapshot:
-    """Return the snapshot if it is current.
+    """Return the report's snapshot of the store, provided that it is current.
 
     Raises:
-        UnavailableError: it is not.
+        UnavailableError: The store does not answer.
     """
     if not report.live or report.snapshot is None:
         raise UnavailableError("the store does not answer", hint=report.note)
@@ -551,8 +555,8 @@ def _live_snapshot(report: ClusterReport) -> Snapshot:
 
 
 def _changed(reply: Reply) -> status.ClusterRecord:
-    assert isinstance(reply, Done)  # everything else was raised
-    if not reply.durable:  # R23: an acknowledged change survives a failover
+    assert isinstance(reply, Done)  # any other reply was raised as an error
+    if not reply.durable:  # a change is acknowledged only once it would survive a failover (R23)
         raise UnavailableError(
             "the change was written, but too few replicas have confirmed it, so a failover"
             " could lose it",

@@ -34,13 +34,13 @@ _SHUTDOWN_S = 1.0
 
 
 def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.Application:
-    """Make the web application of one node.
+    """Build the aiohttp application that serves the HTTP API of one node.
 
     Args:
-        view: the node.
-        tokens: one is required for changes and, unless `loopback`, for everything except probes.
-            Without any, changes are refused.
-        loopback: only this machine can reach the server.
+        view: The node that answers the requests.
+        tokens: The accepted tokens. One is required for changes and, unless `loopback` is set, for
+            everything except probes and static pages. Without any, changes are refused.
+        loopback: Whether only this machine can reach the server.
     """
     handlers, guard, slow = Handlers(view), Guard(tokens, loopback=loopback), _SlowRequests()
     app = web.Application(middlewares=[errors_as_json], client_max_size=_BODY_BYTES_MAX)
@@ -81,7 +81,7 @@ def _lead_to(address: str) -> _WebHandler:
 
 
 def _number(text: str) -> int | float:
-    """Read a number with a fraction; in JSON Schema, `2.0` is an integer."""
+    """Parse a JSON float, and return an int if it is whole, as JSON Schema treats `2.0`."""
     number = float(text)
     return int(number) if number.is_integer() else number
 
@@ -98,7 +98,7 @@ async def _read_parameters(request: web.Request, endpoint: Endpoint[Any, Any, An
     if endpoint.method == "GET":
         query = {name: request.query.getall(name) for name in request.query}
         given: dict[str, Any] = dict(request.match_info)
-        given |= {name: one[0] if len(one) == 1 else one for name, one in query.items()}
+        given |= {name: values[0] if len(values) == 1 else values for name, values in query.items()}
         try:
             return msgspec.convert(given, endpoint.request, strict=False)
         except msgspec.ValidationError as error:
@@ -116,17 +116,20 @@ async def _read_parameters(request: web.Request, endpoint: Endpoint[Any, Any, An
 
 
 def _said(part: str, error: msgspec.ValidationError) -> str:
-    """Say what is wrong; commands show it, too, for example if a variable of a script is empty."""
-    found = _LENGTH.fullmatch(str(error))
-    if found is None:
+    """Word a validation error of a request's query or body for people.
+
+    Commands show this message too, for example if a variable of a script is empty.
+    """
+    length_error = _LENGTH.fullmatch(str(error))
+    if length_error is None:
         return f"the {part} is wrong: {error}"
-    if found["bound"] == ">=":
-        return f"`{found['name']}` is empty"
-    return f"`{found['name']}` is too long: it may have {found['chars']} characters"
+    if length_error["bound"] == ">=":
+        return f"`{length_error['name']}` is empty"
+    return f"`{length_error['name']}` is too long: it may have {length_error['chars']} characters"
 
 
 def _signed(parameters: Any, token: str) -> Any:
-    """Add the name of the token to that of the author, who could give any."""
+    """Append the token's name to a request's `by` field, since a client can claim any author."""
     author = getattr(parameters, "by", "")
     if not author or not token:
         return parameters
@@ -164,14 +167,14 @@ async def _send_events(
 
 
 async def _keep_alive(response: web.StreamResponse) -> None:
-    """Send comments, so that both sides notice a lost connection."""
+    """Send a comment on an event stream regularly, so that both sides notice a lost connection."""
     while True:
         await asyncio.sleep(_KEEP_ALIVE_S)
         await response.write(b": keep-alive\n\n")
 
 
 class _SlowRequests:
-    """Requests that are cancelled when the node stops; other requests may finish."""
+    """Tracks long-running HTTP requests, so that they can be cancelled when the node stops."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[object]] = set()
@@ -204,7 +207,7 @@ async def _protect_browsers(request: web.Request, response: web.StreamResponse) 
 
 
 class HttpServer:
-    """Serves one node at one address."""
+    """The HTTP server of one node, which listens at one address."""
 
     def __init__(
         self,
@@ -220,10 +223,10 @@ class HttpServer:
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=_SHUTDOWN_S)
 
     async def start(self) -> str:
-        """Start listening, and return the base URL; see `Listener.url`.
+        """Start listening and answering requests, and return the server's base URL.
 
         Raises:
-            ConfigError: the address cannot be used.
+            ConfigError: The address cannot be used.
         """
         listener = await open_listener(self._listen)
         await self.serve(listener)

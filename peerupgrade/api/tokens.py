@@ -12,13 +12,13 @@ from peerupgrade.wording.secrecy import keep_secret
 
 
 class Scope(Enum):
-    """Access to an endpoint, in ascending order."""
+    """The levels of access that an endpoint can require of a token, from lowest to highest."""
 
     PAGE = "No token needed: it says nothing about the cluster."
     PUBLIC = "No token needed."
     READ = "Token needed unless the node listens on loopback."
     OPERATE = "Token needed."  # also for endpoints that are expensive for the node
-    ADMIN = "Token with the scope admin needed."  # what cannot be taken back
+    ADMIN = "Token with the scope admin needed."  # for changes that cannot be taken back
 
     def includes(self, other: Scope) -> bool:
         """True if a token of this scope allows endpoints of the other one."""
@@ -32,14 +32,17 @@ _CHARS_MIN = 16  # a shorter one could be guessed
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """One token. `name`: shown in the history; "" for the node's own token."""
+    """An access token of the HTTP interface, and what it allows.
+
+    Its `name` is shown in the history, and is empty for the node's own token.
+    """
 
     secret: bytes
     scope: Scope
     name: str = ""
 
     def is_given(self, given: bytes) -> bool:
-        """Compare without revealing how much of it is right."""
+        """Check whether a client gave this token, in constant time to prevent timing attacks."""
         return compare_digest(given, self.secret)
 
 
@@ -47,9 +50,10 @@ def read_tokens(path: str) -> tuple[Token, ...]:
     """Read a file with one token per line: NAME SCOPE TOKEN.
 
     Raises:
-        ConfigError: it cannot be read, or a line is wrong. The message never has the token.
+        ConfigError: The file cannot be read, or a line is invalid. The message never contains a
+            token.
     """
-    found = []
+    tokens = []
     for number, line in entries(read_file(path, "the tokens in")):
         words = [plain(word) for word in line.split()]
         is_token = len(words) == 3 and len(words[2]) >= _CHARS_MIN and words[2].isprintable()
@@ -60,5 +64,5 @@ def read_tokens(path: str) -> tuple[Token, ...]:
                 f" of at least {_CHARS_MIN} characters",
             )
         keep_secret(words[2])
-        found.append(Token(words[2].encode(), _SCOPES[words[1]], words[0]))
-    return tuple(found)
+        tokens.append(Token(words[2].encode(), _SCOPES[words[1]], words[0]))
+    return tuple(tokens)

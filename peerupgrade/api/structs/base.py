@@ -43,32 +43,32 @@ class Request(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
 
 
 class NoParameters(Request, frozen=True, kw_only=True):
-    """An endpoint without parameters."""
+    """The request of an endpoint that takes no parameters."""
 
 
 class Author(Request, frozen=True, kw_only=True):
-    """Operator and optional reason, recorded in the history."""
+    """A request that names the operator and optionally a reason, both recorded in the history."""
 
     by: Line
     reason: Text = ""
 
 
 class Reason(Request, frozen=True, kw_only=True):
-    """Operator and reason, shown while the effect lasts."""
+    """A request that names the operator and a reason, which are shown while its effect lasts."""
 
     by: Line
     reason: Line
 
 
 class Response(Struct, frozen=True, kw_only=True):
-    """Part of a response.
+    """The base class of all responses of the HTTP API, and of the objects nested in them.
 
     Every field has a default that means "unknown", because older nodes do not send newer fields.
     When a response is made, only the `..._ms` form of a time is given; the text is derived from it.
     """
 
     def __post_init__(self) -> None:
-        """Derive the text of each time; 0, which means "never" in the core, becomes null."""
+        """Fill in each time's ISO 8601 field from its `_ms` field; 0 ("never") becomes None."""
         for name in _times(type(self)):
             at_ms = getattr(self, f"{name}_ms") or None
             force_setattr(self, f"{name}_ms", at_ms)
@@ -77,13 +77,13 @@ class Response(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, source: object, /, **given: Any) -> Self:
-        """Make a response from a value of the core.
+        """Build a response from an internal object, by copying attributes of the same name.
 
         A field that is not given is the attribute of `source` with the same name. Either way it is
         converted to its declared type: a version to text, a nested value to its response.
 
         Raises:
-            AttributeError: a field is neither given nor in `source`; defaults are never used.
+            AttributeError: A field is neither given nor in `source`. Defaults are never used.
         """
         for name, convert in _converters(cls).items():
             value = given[name] if name in given else getattr(source, name)
@@ -92,13 +92,13 @@ class Response(Struct, frozen=True, kw_only=True):
 
 
 class Freshness(Response, frozen=True, kw_only=True):
-    """Whether the store answered, and when.
+    """The fields of a response that say whether the store answered, and how old the data is.
 
     Attributes:
-        live: the store answered. If false, this was its state at `as_of`.
-        note: why it is not live, or what is wrong with the store; else empty.
-        now: clock of the store at the time of the response.
-        as_of: time of the data.
+        live: Whether the store answered. If false, the response has its state at `as_of`.
+        note: Why the response is not live, or what is wrong with the store; otherwise empty.
+        now: The time on the store's clock when the response was made.
+        as_of: The time at which the data was current.
     """
 
     live: bool | None = None
@@ -113,9 +113,9 @@ class Error(Response, frozen=True, kw_only=True):
     """Why a request failed.
 
     Attributes:
-        error: what is wrong, in one sentence.
-        hint: what to do about it; may be empty.
-        rule: id of the rule that forbids it; empty for other errors.
+        error: What is wrong, in one sentence.
+        hint: What to do about it; may be empty.
+        rule: The id of the rule that forbids the request; empty for other errors.
     """
 
     error: str = ""
@@ -132,27 +132,30 @@ def iso_time(at_ms: int) -> str:
 
 @cache
 def _times(kind: type[Response]) -> tuple[str, ...]:
-    """Find the names of the times."""
+    """Return the fields of a response type that hold a time, which have a twin ending in `_ms`."""
     names = kind.__struct_fields__
     return tuple(name for name in names if f"{name}_ms" in names)
 
 
 @cache
 def _converters(kind: type[Response]) -> Mapping[str, Callable[[Any], Any]]:
-    """Find the converter of each field; the text of a time is derived instead."""
+    """Map each field of a response type to the function that converts a value to its type.
+
+    The text fields of times are left out, because they are derived.
+    """
     hints = get_type_hints(kind)
     return {name: _converter(hint) for name, hint in hints.items() if name not in _times(kind)}
 
 
 def _converter(hint: Any) -> Callable[[Any], Any]:
-    """Return the function that converts a value of the core to a declared type."""
+    """Return a function that converts an internal value to the response field type `hint`."""
     kind: Any = get_origin(hint) or hint
-    parts = get_args(hint)
-    if NoneType in parts:
-        (present,) = set(parts) - {NoneType}
+    arguments = get_args(hint)
+    if NoneType in arguments:
+        (present,) = set(arguments) - {NoneType}
         return _converter(present)
     if kind is tuple:
-        convert = _converter(parts[0])
+        convert = _converter(arguments[0])
         return lambda values: tuple(map(convert, values))
     if issubclass(kind, Response):
         return lambda value: value if isinstance(value, kind) else kind.of(value)

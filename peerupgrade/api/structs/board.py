@@ -9,10 +9,10 @@ from peerupgrade.api.structs.upgrade import Upgrade
 
 
 class Headline(Response, frozen=True, kw_only=True):
-    """Whether an operator must act.
+    """A summary of the cluster in one line, which says whether an operator must act.
 
     Attributes:
-        state: `well`, `busy` if no action is needed, `urgent` or `unknown`.
+        state: `well`, `busy` (work is in progress, and no action is needed), `urgent` or `unknown`.
     """
 
     state: str = ""
@@ -20,12 +20,12 @@ class Headline(Response, frozen=True, kw_only=True):
 
 
 class Concern(Response, frozen=True, kw_only=True):
-    """A blocker, or several that differ only in their node.
+    """A reason why an upgrade has not finished, merged for all nodes to which it applies.
 
     Attributes:
-        code, evidence, remedy, in_progress, urgent: as for `Blocker`.
-        subjects: names of the nodes, if it concerns any.
-        actions: commands in the remedy that the live page can run.
+        code, evidence, remedy, in_progress, urgent: The same as in `Blocker`.
+        subjects: The names of the affected nodes, if there are any.
+        actions: The commands in the remedy that the live page can run.
     """
 
     code: str = ""
@@ -40,14 +40,14 @@ class Concern(Response, frozen=True, kw_only=True):
 
 
 class Board(Freshness, frozen=True, kw_only=True):
-    """What has changed since the previous message; the first message has everything.
+    """An update for the live page: the whole cluster state at first, then only what has changed.
 
     Attributes:
-        name: of the cluster.
-        answered_by: name of the answering node.
-        cluster, upgrade, why, headline, concerns: null if unchanged.
-        members: new and changed members, without the time of their last contact.
-        gone: names of former members.
+        name: The name of the cluster.
+        answered_by: The name of the answering node.
+        cluster, upgrade, why, headline, concerns: The new value, or null if it is unchanged.
+        members: New and changed members, without the time of their last contact.
+        gone: The names of former members.
     """
 
     name: str = ""

@@ -8,15 +8,16 @@ from peerupgrade.api.structs.base import Response
 
 
 class CollectionProgress(Response, frozen=True, kw_only=True):
-    """Conversion of one collection.
+    """The progress of converting one collection of shared data to a new format.
 
     Attributes:
-        format: target format; null if no member knows it.
-        to_convert: records left to convert, without parked ones.
-        progress: converted share, from 0 to 1.
-        remaining_s: estimate; null if there is none.
-        converter: name of the node that converts, or last did; null if none ever did.
-        parked: records that could not be converted; `skipped`: set aside by an operator.
+        format: The target format; null if no member knows it.
+        to_convert: The number of records left to convert, without parked ones.
+        progress: The converted share, from 0 to 1.
+        remaining_s: The estimated seconds until the end; null without an estimate.
+        converter: The name of the node that converts, or last did; null if none ever did.
+        parked: The number of records that could not be converted.
+        skipped: The number of records that an operator has set aside.
     """
 
     name: str = ""
@@ -32,14 +33,16 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
 
 
 class StepProgress(Response, frozen=True, kw_only=True):
-    """One of the application's hooks.
+    """The progress of a hook, such as a migration, which runs once for the whole cluster.
 
     Attributes:
-        phase: `before` the acting version rises, or `migration` after all have settled.
-        units, units_done: as reported by the hook; 0 `units` if it reports none.
-        progress: from 0 to 1.
-        failure: error of its last run; else empty.
-        remaining_s: estimate; null if there is none.
+        phase: `before` if it runs before the acting version rises, `migration` if it runs after all
+            members have confirmed the new version.
+        units, units_done: The total and the finished work, as the hook reports them; `units` is 0
+            if it reports none.
+        progress: The finished share, from 0 to 1.
+        failure: The error of its last run, or empty.
+        remaining_s: The estimated seconds until the end; null without an estimate.
     """
 
     phase: str = ""
@@ -58,7 +61,7 @@ class StepProgress(Response, frozen=True, kw_only=True):
 
 
 class RehearsalFailure(Response, frozen=True, kw_only=True):
-    """A record that cannot be converted, or changes when it is converted back."""
+    """A record of shared data that failed a trial conversion, or changed when converted back."""
 
     key: str = ""
     format: str = ""
@@ -66,17 +69,20 @@ class RehearsalFailure(Response, frozen=True, kw_only=True):
 
 
 class CollectionRehearsal(Response, frozen=True, kw_only=True):
-    """Trial conversion of a sample; nothing was written.
+    """The result of a trial conversion of a sample from one collection; nothing was written.
 
     Attributes:
-        format: target format.
-        to_convert: records in another format; `sampled`: those that were tried.
-        converted, failed: counts of the sample; `failures` lists some.
-        reversible: every format in between has a downgrade.
-        unkept: fields that are lost when a node with the older format writes the record.
-        before_bytes, after_bytes: payload of the converted records.
-        codec_s: seconds spent converting the sample.
-        estimated_s: estimated time for all records, on one node at full pace.
+        format: The target format.
+        to_convert: The number of records in another format.
+        sampled: The number of records that were tried.
+        converted, failed: The counts within the sample; `failures` lists some of the failed
+            records.
+        reversible: Whether every format in between has a downgrade.
+        unkept: The fields that are lost when a node with the older format writes the record.
+        before_bytes, after_bytes: The size of the converted records before and after the
+            conversion.
+        codec_s: The seconds spent converting the sample.
+        estimated_s: The estimated time for all records, on one node at full pace.
     """
 
     name: str = ""
@@ -97,13 +103,21 @@ class CollectionRehearsal(Response, frozen=True, kw_only=True):
 
 
 class Rehearsal(Response, frozen=True, kw_only=True):
-    """`ok`: every sampled record can be converted there and back without a change."""
+    """The result of a trial conversion of a sample of the shared data.
+
+    Attributes:
+        ok: Whether every sampled record can be converted there and back without a change.
+    """
 
     ok: bool = False
     collections: tuple[CollectionRehearsal, ...] = ()
 
 
 class ResolvedRecords(Response, frozen=True, kw_only=True):
-    """`count`: number of parked records that the decision applies to."""
+    """The answer to a decision about parked records, whose conversion had failed.
+
+    Attributes:
+        count: The number of parked records that the decision applies to.
+    """
 
     count: int | None = None

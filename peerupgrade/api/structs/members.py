@@ -9,15 +9,15 @@ from peerupgrade.api.structs.status import Health
 
 
 class Reachability(Response, frozen=True, kw_only=True):
-    """A node as the gossip of the answering node sees it.
+    """Whether the answering node can reach another node directly, by gossip packets.
 
     Attributes:
         gossip_state: `alive`, `suspected`, `failed`, `left` or `unknown`; null if the answering
             node does not gossip.
-        reported_by: node that reported it as suspected or failed.
-        last_contact_s: seconds since its last packet; null if there was none.
-        rtt_ms: round-trip time; null if not measured.
-        gossip_address: `host:port`.
+        reported_by: The node that reported it as suspected or failed.
+        last_contact_s: The seconds since its last packet; null if there was none.
+        rtt_ms: The round-trip time; null if not measured.
+        gossip_address: Where it receives gossip packets, as `host:port`.
     """
 
     gossip_state: str | None = None
@@ -28,21 +28,22 @@ class Reachability(Response, frozen=True, kw_only=True):
 
 
 class Member(Reachability, frozen=True, kw_only=True):
-    """A member, from the store and from gossip. Null means unknown.
+    """A member of the cluster, as the store and gossip know it. A null field is unknown.
 
     Attributes:
-        registered: the store lists it as a member.
-        source: source of the versions: `store` or `gossip`.
-        state: the worst known state: `failed`, `suspected`, `standby`, `away`, `unhealthy` or
+        registered: Whether the store lists it as a member.
+        source: Where the versions come from: `store` or `gossip`.
+        state: The worst known state: `failed`, `suspected`, `standby`, `away`, `unhealthy` or
             `drained`; otherwise `serving`.
         membership: `serving`, `standby` (a member that may not operate yet) or `away`.
-        operating: version that it behaves as; `operating_revision`: record that it confirmed.
-        callback_failure: why it could not switch to the acting version; else empty.
-        drained: it takes no new work.
-        has_slot: a rollout or a script may take it down now.
+        operating: The version that it behaves as.
+        operating_revision: The revision of the cluster record that it has confirmed.
+        callback_failure: Why it could not switch to the acting version, or empty.
+        drained: Whether it has stopped taking new work.
+        has_slot: Whether a rollout or a script may take it down now.
         policy: What it does without the store: `freeze` (keeps operating), `suspend` (stops when
             its lease ends), or `serve` (is ephemeral, and serves with its last known version).
-        release: of peerupgrade.
+        release: The release of peerupgrade that it runs.
     """
 
     name: str = ""
@@ -76,7 +77,10 @@ class Member(Reachability, frozen=True, kw_only=True):
 
 
 class ExcludedMember(Response, frozen=True, kw_only=True):
-    """An excluded member. Its `incarnation` is never admitted again."""
+    """A member that was removed from the cluster.
+
+    Its registration, which has the number `incarnation`, is never admitted again.
+    """
 
     name: str = ""
     incarnation: int = 0
@@ -96,7 +100,7 @@ class Slot(Response, frozen=True, kw_only=True):
 
 
 class Members(Freshness, frozen=True, kw_only=True):
-    """All members, excluded members and slots, by name."""
+    """All members, excluded members, and permissions to take a node down, sorted by name."""
 
     members: tuple[Member, ...] = ()
     excluded: tuple[ExcludedMember, ...] = ()
@@ -104,7 +108,7 @@ class Members(Freshness, frozen=True, kw_only=True):
 
 
 class GossipNode(Reachability, frozen=True, kw_only=True):
-    """A node as it announces itself by gossip; see `Member` for the fields."""
+    """A node as it describes itself in gossip packets; the fields mean the same as in `Member`."""
 
     name: str = ""
     incarnation: int = 0
@@ -124,11 +128,11 @@ class GossipZone(Response, frozen=True, kw_only=True):
 
 
 class Traffic(Response, frozen=True, kw_only=True):
-    """Packet counters since the node started.
+    """The counts of a node's gossip packets since it started.
 
     Attributes:
-        unsent: packets that could not be sent, by reason.
-        refused: received packets that were refused, by reason.
+        unsent: The packets that could not be sent, by reason.
+        refused: The received packets that were refused, by reason.
     """
 
     sent: int | None = None

@@ -14,21 +14,33 @@ from peerupgrade.core.model.partitions import PARTITIONS_MAX
 
 
 class OutputPage(Request, frozen=True, kw_only=True):
-    """`after`: id of the last known line. Default: the newest `count` lines."""
+    """A request for the output of a node's program and upgrade steps.
+
+    Attributes:
+        after: The id of the last known line. Without it, the newest `count` lines are returned.
+    """
 
     after: Annotated[int, Meta(ge=1, le=2**53)] | None = None
     count: Annotated[int, Meta(ge=1, le=1000)] = 100
 
 
 class Notify(Request, frozen=True, kw_only=True):
-    """`text`: of a test message."""
+    """A request to send a test message to the receivers of notifications.
+
+    Attributes:
+        text: The text of the message.
+    """
 
     text: Line = "this is a test"
     by: Line
 
 
 class SetAway(Request, frozen=True, kw_only=True):
-    """`away`: true to stop serving, false to serve again."""
+    """A request to take the answering node out of service, or to return it to service.
+
+    Attributes:
+        away: True to stop serving, false to serve again.
+    """
 
     away: bool
 
@@ -37,7 +49,11 @@ class SetAway(Request, frozen=True, kw_only=True):
 
 
 class GuidePage(Request, frozen=True, kw_only=True):
-    """`topic`: name of the page."""
+    """A request for one page of the guide.
+
+    Attributes:
+        topic: The name of the page.
+    """
 
     topic: Line
 
@@ -46,17 +62,22 @@ class GuidePage(Request, frozen=True, kw_only=True):
 
 
 class HistoryPage(Request, frozen=True, kw_only=True):
-    """`count`: maximum number of entries, newest first."""
+    """A request for the latest changes in the cluster's history.
+
+    Attributes:
+        count: The maximum number of entries, newest first.
+    """
 
     count: Annotated[int, Meta(ge=1, le=1000)] = 20
 
 
 class RaiseOf(Request, frozen=True, kw_only=True):
-    """A raise, and how to draw it.
+    """A request for the picture of one rise of the acting version.
 
     Attributes:
-        at_ms: of the raise, as in the response of `raises`. Default: the latest one.
-        width: in pixels.
+        at_ms: The time of the raise, as in the response of `raises`. The default is the latest
+            raise.
+        width: The width of the picture in pixels.
     """
 
     at_ms: Annotated[int, Meta(ge=0, le=2**53)] | None = None
@@ -64,12 +85,12 @@ class RaiseOf(Request, frozen=True, kw_only=True):
 
 
 class NewerRecord(Request, frozen=True, kw_only=True):
-    """Wait for a newer cluster record.
+    """A request for the acting version, which can wait until the state of the cluster changes.
 
     Attributes:
-        wait: revision that the caller knows. The response is sent once there is a newer one, or
+        wait: The revision that the caller knows. The response is sent once there is a newer one, or
             after `timeout_s`. Without it, the response is sent immediately.
-        timeout_s: maximum time to wait.
+        timeout_s: The maximum time to wait.
     """
 
     wait: Annotated[int, Meta(ge=0, le=2**53)] | None = None
@@ -77,7 +98,11 @@ class NewerRecord(Request, frozen=True, kw_only=True):
 
 
 class SetHold(Request, frozen=True, kw_only=True):
-    """`for_s`: duration of the hold; without it, the hold lasts until it is released."""
+    """A request to keep the acting version from rising.
+
+    Attributes:
+        for_s: The duration of the hold. Without it, the hold lasts until it is released.
+    """
 
     by: Line
     reason: Line
@@ -85,7 +110,11 @@ class SetHold(Request, frozen=True, kw_only=True):
 
 
 class AddFreeze(Request, frozen=True, kw_only=True):
-    """`period`: such as `2026-12-20..2027-01-04`, with times or a time zone if needed."""
+    """A request to add a freeze, which is a period in which nothing is upgraded.
+
+    Attributes:
+        period: A range such as `2026-12-20..2027-01-04`, with times or a time zone if needed.
+    """
 
     period: Line
     by: Line
@@ -93,7 +122,11 @@ class AddFreeze(Request, frozen=True, kw_only=True):
 
 
 class RemoveFreeze(Request, frozen=True, kw_only=True):
-    """`period`: of the freeze."""
+    """A request to remove a freeze, which is a period in which nothing is upgraded.
+
+    Attributes:
+        period: The period of the freeze to remove.
+    """
 
     period: Line
     by: Line
@@ -111,7 +144,11 @@ class Versions(Request, frozen=True, kw_only=True):
 
 
 class ExcludeMember(Request, frozen=True, kw_only=True):
-    """`confirm_stopped`: the operator has checked that the member's process is stopped."""
+    """A request to remove a dead member, so that the cluster no longer waits for it.
+
+    Attributes:
+        confirm_stopped: Whether the operator has checked that the member's process is stopped.
+    """
 
     name: Line
     by: Line
@@ -120,7 +157,11 @@ class ExcludeMember(Request, frozen=True, kw_only=True):
 
 
 class TakeSlot(Request, frozen=True, kw_only=True):
-    """`budget`: number of nodes that may be down at the same time."""
+    """A request for permission to take the node `name` down.
+
+    Attributes:
+        budget: The number of nodes that may be down at the same time.
+    """
 
     name: Line
     by: Line
@@ -128,7 +169,11 @@ class TakeSlot(Request, frozen=True, kw_only=True):
 
 
 class ReturnSlot(Request, frozen=True, kw_only=True):
-    """`outcome`: `up` (the node operates again), `unused` (it was not taken down) or `gone`."""
+    """A request to give back the permission to take the node `name` down.
+
+    Attributes:
+        outcome: `up` (the node operates again), `unused` (it was not taken down) or `gone`.
+    """
 
     name: Line
     by: Line
@@ -139,10 +184,10 @@ class ReturnSlot(Request, frozen=True, kw_only=True):
 
 
 class ResolveParked(Request, frozen=True, kw_only=True):
-    """Decide about parked records.
+    """A request to retry, skip or delete parked records, whose conversion has failed.
 
     Attributes:
-        key: key of one record; empty: all parked records of the collection.
+        key: The key of one record, or empty for all parked records of the collection.
         action: `retry` converts them again, `skip` sets them aside unconverted, `delete` removes
             them.
     """
@@ -154,7 +199,11 @@ class ResolveParked(Request, frozen=True, kw_only=True):
 
 
 class ChangePartitions(Request, frozen=True, kw_only=True):
-    """`partitions`: their new number."""
+    """A request to spread the shared data over another number of partitions.
+
+    Attributes:
+        partitions: The new number of partitions.
+    """
 
     partitions: Annotated[int, Meta(ge=1, le=PARTITIONS_MAX)]
     by: Line
@@ -170,28 +219,36 @@ _SampleSize = Annotated[
 
 
 class Rehearse(Request, frozen=True, kw_only=True):
-    """`version`: the version whose formats are tried."""
+    """A request to convert a sample of the shared data as a trial, without writing.
+
+    Attributes:
+        version: The version whose formats are tried.
+    """
 
     version: VersionText
     sample: _SampleSize = SAMPLE
 
 
 class PictureSize(Request, frozen=True, kw_only=True):
-    """`width`: in pixels."""
+    """A request for the picture of the latest rollout.
+
+    Attributes:
+        width: The width of the picture in pixels.
+    """
 
     width: Annotated[int, Meta(ge=300, le=4000)] = 1000
 
 
 class PlanUpgrade(Request, frozen=True, kw_only=True):
-    """Describe an upgrade.
+    """A request to work out what an upgrade would do, without starting it.
 
     Attributes:
-        version: version to install on every node.
-        lowest_supported: oldest version that it supports. Default: as reported by nodes that have
-            it.
-        skip: names of nodes to leave out.
-        sample: records to convert from each collection in the rehearsal.
-        strategy: options of the rollout.
+        version: The version to install on every node.
+        lowest_supported: The oldest version that it supports. By default, nodes that have the
+            version report this.
+        skip: The names of nodes to leave out.
+        sample: The number of records to convert from each collection in the rehearsal.
+        strategy: The options of the rollout.
     """
 
     version: VersionText
@@ -202,10 +259,10 @@ class PlanUpgrade(Request, frozen=True, kw_only=True):
 
 
 class StartUpgrade(Request, frozen=True, kw_only=True):
-    """Start a rollout; see `PlanUpgrade` for the fields.
+    """A request to upgrade the nodes in turn; most fields mean the same as in `PlanUpgrade`.
 
     Attributes:
-        prepare_only: end once every node has prepared the version; none is taken down.
+        prepare_only: End once every node has prepared the version, and take none down.
     """
 
     version: VersionText
@@ -218,12 +275,14 @@ class StartUpgrade(Request, frozen=True, kw_only=True):
 
 
 class StartTask(Request, frozen=True, kw_only=True):
-    """Run a task on every node, one after the other; nothing is installed.
+    """A request to run a task, such as a restart, on one node after the other.
+
+    Nothing is installed.
 
     Attributes:
         task: `restart`, or a name in the setting `task_commands` of the nodes.
-        skip: names of nodes to leave out.
-        strategy: options as for an upgrade, except those about its version.
+        skip: The names of nodes to leave out.
+        strategy: The same options as for an upgrade, except those about its version.
     """
 
     by: Line
@@ -234,7 +293,11 @@ class StartTask(Request, frozen=True, kw_only=True):
 
 
 class ChangeUpgrade(Request, frozen=True, kw_only=True):
-    """`strategy`: options to change; the others keep their value."""
+    """A request to change options of the rollout in progress.
+
+    Attributes:
+        strategy: The options to change; the others keep their value.
+    """
 
     by: Line
     reason: Text = ""
@@ -242,7 +305,11 @@ class ChangeUpgrade(Request, frozen=True, kw_only=True):
 
 
 class RetryNode(Request, frozen=True, kw_only=True):
-    """`name`: name of the node whose step failed."""
+    """A request to repeat the failed upgrade step of one node.
+
+    Attributes:
+        name: The name of the node whose step failed.
+    """
 
     name: Line
     by: Line
@@ -250,7 +317,11 @@ class RetryNode(Request, frozen=True, kw_only=True):
 
 
 class SkipNode(Request, frozen=True, kw_only=True):
-    """`now`: stop the running step instead of waiting for its end."""
+    """A request to leave one node out of the rollout in progress.
+
+    Attributes:
+        now: Stop the running step instead of waiting for its end.
+    """
 
     name: Line
     by: Line
@@ -259,11 +330,11 @@ class SkipNode(Request, frozen=True, kw_only=True):
 
 
 class AbortUpgrade(Request, frozen=True, kw_only=True):
-    """End a rollout.
+    """A request to abort the rollout in progress.
 
     Attributes:
-        rollback: reinstall the previous version on every upgraded node.
-        now: stop running steps instead of waiting for their end.
+        rollback: Reinstall the previous version on every upgraded node.
+        now: Stop running steps instead of waiting for their end.
     """
 
     by: Line
@@ -273,13 +344,13 @@ class AbortUpgrade(Request, frozen=True, kw_only=True):
 
 
 class PlanDowngrade(Request, frozen=True, kw_only=True):
-    """Describe a downgrade.
+    """A request to check whether the cluster can return to an older version.
 
     Attributes:
-        version: acting version to return to.
-        install: also install it on every node, one after the other.
-        skip: names of nodes that keep their software, with `install`.
-        strategy: options of this rollout, except those about a newer version.
+        version: The acting version to return to.
+        install: Also install that version on every node, one after the other.
+        skip: The names of nodes that keep their software, with `install`.
+        strategy: The options of this rollout, except those about a newer version.
     """
 
     version: VersionText
@@ -289,7 +360,7 @@ class PlanDowngrade(Request, frozen=True, kw_only=True):
 
 
 class StartDowngrade(PlanDowngrade, frozen=True, kw_only=True):
-    """Start a downgrade; see `PlanDowngrade` for the fields."""
+    """A request to return to an older version, with the fields of `PlanDowngrade` and an author."""
 
     by: Line
     reason: Text = ""

@@ -13,12 +13,16 @@ class Probe(Response, frozen=True, kw_only=True):
 
     @property
     def passes(self) -> bool:
-        """True if the check passes."""
+        """True if the health probe passes, so that its HTTP status is 200."""
         raise NotImplementedError
 
 
 class Live(Probe, frozen=True, kw_only=True):
-    """`live`: the node's event loop runs."""
+    """The answer of the liveness probe.
+
+    Attributes:
+        live: Whether the node's event loop runs.
+    """
 
     live: bool = False
 
@@ -29,7 +33,11 @@ class Live(Probe, frozen=True, kw_only=True):
 
 
 class Ready(Probe, frozen=True, kw_only=True):
-    """`ready`: the node operates; if not, `state` and `reason` explain it."""
+    """The answer of the readiness probe.
+
+    Attributes:
+        ready: Whether the node operates. If not, `state` and `reason` say why.
+    """
 
     ready: bool = False
     state: str = ""
@@ -45,15 +53,16 @@ class NodeInfo(Response, frozen=True, kw_only=True):
     """Status of the answering node.
 
     Attributes:
-        operating: version that the node behaves as; null while it is suspended (see `reason`).
-        acting: acting version in the newest cluster record that it knows.
-        revision: of that record.
-        epoch: of the node's own mastership; 0 unless it is the master.
-        store_failure: why the store's last response is missing; else empty.
-        quorum_lost: too few lock servers answered.
-        callback_failure: why the node's callbacks failed; else empty.
-        step_failure: why a hook before the raise failed; else empty.
-        master_last_contact_s: seconds since the last contact with a master; null if there was none.
+        operating: The version that the node behaves as; null while it is suspended (see `reason`).
+        acting: The acting version in the newest cluster record that it knows.
+        revision: The revision of that record.
+        epoch: The number of the node's term as master; 0 unless it is the master.
+        store_failure: Why the store's last response is missing, or empty.
+        quorum_lost: Whether too few lock servers answered.
+        callback_failure: Why the node's callbacks failed, or empty.
+        step_failure: Why a hook before the raise failed, or empty.
+        master_last_contact_s: The seconds since the last contact with a master; null if there was
+            none.
     """
 
     name: str = ""
@@ -76,15 +85,15 @@ class NodeInfo(Response, frozen=True, kw_only=True):
 
 
 class Acting(Response, frozen=True, kw_only=True):
-    """Versions for a program beside the node.
+    """The versions that a program beside an agent reads to decide how it behaves.
 
     Attributes:
-        operating: version that the program should behave as.
-        provisional: next version, during the probation of a rollout. What leaves nothing behind may
-            follow this one.
-        settled: every member has confirmed the acting version.
-        data: all shared data is in the format of this version or newer.
-        revision: parameter `wait` for the next request.
+        operating: The version that the program should behave as.
+        provisional: The next version, during the probation of a rollout. Behaviour that leaves
+            nothing behind may already follow this version.
+        settled: Whether every member has confirmed the acting version.
+        data: All shared data is in the format of this version or newer.
+        revision: The value to pass as `wait` in the next request.
     """
 
     acting: str | None = None
@@ -98,7 +107,11 @@ class Acting(Response, frozen=True, kw_only=True):
 
 
 class Hold(Response, frozen=True, kw_only=True):
-    """A hold or a pause. `until`: automatic end; null if an operator must end it."""
+    """An order that holds back the acting version, or pauses a rollout or a data conversion.
+
+    Attributes:
+        until: When it ends by itself; null if an operator must end it.
+    """
 
     by: str = ""
     reason: str = ""
@@ -132,7 +145,7 @@ class Bake(Response, frozen=True, kw_only=True):
 
 
 class UpgradeInProgress(Response, frozen=True, kw_only=True):
-    """The upgrade in progress. `before`: acting version when it started."""
+    """The upgrade in progress; `before` is the acting version from which it started."""
 
     before: str = ""
     started_at: str | None = None
@@ -152,7 +165,11 @@ class CompletedUpgrade(Response, frozen=True, kw_only=True):
 
 
 class RequestedDowngrade(Response, frozen=True, kw_only=True):
-    """Request to lower the acting version. `started`: newer formats can no longer be written."""
+    """An operator's request to lower the acting version.
+
+    Attributes:
+        started: Whether newer formats can no longer be written.
+    """
 
     version: str = ""
     by: str = ""
@@ -163,11 +180,11 @@ class RequestedDowngrade(Response, frozen=True, kw_only=True):
 
 
 class Repartition(Response, frozen=True, kw_only=True):
-    """A change of the number of partitions, from `before` to `to`.
+    """A change in the number of partitions that hold the shared data, from `before` to `to`.
 
     Attributes:
-        moving: records are being moved; before that, the members are informed.
-        records_left: how many are still in the old partitions; null if unknown.
+        moving: Whether records are being moved. Before that, the members are informed.
+        records_left: How many records are still in the old partitions; null if unknown.
     """
 
     before: int = 1
@@ -181,24 +198,28 @@ class Repartition(Response, frozen=True, kw_only=True):
 
 
 class ClusterRecord(Freshness, frozen=True, kw_only=True):
-    """The cluster record. Versions are null until the cluster has formed.
+    """The state that the cluster agrees on, such as its versions and its master.
+
+    Versions are null until the cluster has formed.
 
     Attributes:
-        generation: id of the cluster; a wiped store gets a new one.
-        revision: increases with every change.
-        master: name of the master; `epoch`: number of its mastership.
-        acting: version that the cluster behaves as.
-        raising_to: next acting version, while a raise is in progress.
-        provisional: the same, while its provisional behaviour is on.
-        settled: every member has confirmed the acting version.
-        data: all shared data is in the format of this version or newer.
-        lowest_supported: oldest version that every member supports.
-        hold: holds back the acting version.
-        bake: the bake time of the next version, once it has begun.
-        data_pause: pauses the conversion of shared data.
-        freezes: periods in which nothing is upgraded, by their begin.
-        downgrades: number of completed downgrades.
-        partitions: of the shared data; `repartition`: their number is changing.
+        generation: The id of the cluster; a wiped store gets a new one.
+        revision: A number that increases with every change.
+        master: The name of the master.
+        epoch: The number of its term as master.
+        acting: The version that the cluster behaves as.
+        raising_to: The next acting version, while a raise is in progress.
+        provisional: The next acting version, while its provisional behaviour is on.
+        settled: Whether every member has confirmed the acting version.
+        data: All shared data is in the format of this version or newer.
+        lowest_supported: The oldest version that every member supports.
+        hold: The order that holds back the acting version, if any.
+        bake: The bake time of the next version, once it has begun.
+        data_pause: The order that pauses the conversion of shared data, if any.
+        freezes: The periods in which nothing is upgraded, sorted by their start.
+        downgrades: The number of completed downgrades.
+        partitions: The number of partitions of the shared data.
+        repartition: The change of that number, while one is in progress.
     """
 
     generation: str = ""
@@ -230,10 +251,11 @@ class Health(Response, frozen=True, kw_only=True):
     """Health of a node's program.
 
     Attributes:
-        state: `unknown`, `healthy` or `unhealthy`; `since`: when this state started.
-        note: result of the newest probe.
-        required: the acting version does not rise while the program is unhealthy.
-        restarts: unexpected exits since the agent started.
+        state: `unknown`, `healthy` or `unhealthy`.
+        since: When this state started.
+        note: The result of the newest probe.
+        required: Whether the acting version is kept from rising while the program is unhealthy.
+        restarts: The number of unexpected exits since the agent started.
     """
 
     state: str = ""
@@ -259,12 +281,13 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
     """The cluster record, and a summary of members, data and blockers.
 
     Attributes:
-        answered_by: name of the answering node.
-        verified: the store has not changed since its record was last verified.
-        member_count: number of members; null if the store has never answered.
-        degraded: members that do not serve.
-        collections, steps: progress; null if the store has never answered.
-        blocker_count: see `/v1/why`.
+        answered_by: The name of the answering node.
+        verified: False if the store may have lost writes, until the members have checked it.
+        member_count: The number of members; null if the store has never answered.
+        degraded: The members that do not serve.
+        collections, steps: The progress of data conversions and of hooks; null if the store has
+            never answered.
+        blocker_count: The number of blockers that `/v1/why` lists.
     """
 
     answered_by: str = ""
@@ -281,12 +304,12 @@ class Blocker(Response, frozen=True, kw_only=True):
     """A reason why the upgrade has not finished.
 
     Attributes:
-        code: kind of blocker.
-        subject: name of a node, or empty.
-        evidence: what was observed.
-        remedy: what to do about it.
-        in_progress: the cluster works on it, and needs no operator.
-        urgent: something has gone wrong, and an operator must act.
+        code: The kind of blocker.
+        subject: The name of a node, or empty.
+        evidence: What was observed.
+        remedy: What to do about it.
+        in_progress: Whether the cluster is working on it, and needs no operator.
+        urgent: Whether something has gone wrong, and an operator must act.
     """
 
     code: str = ""
@@ -303,8 +326,9 @@ class Why(Freshness, frozen=True, kw_only=True):
     """Why an upgrade has not finished.
 
     Attributes:
-        blockers: empty if no upgrade is unfinished.
-        refused_notifications: what receivers have answered, so operators do not learn of blockers.
+        blockers: The reasons; empty if no upgrade is unfinished.
+        refused_notifications: The answers of receivers that have refused notifications, because of
+            which operators may not learn of blockers.
     """
 
     blockers: tuple[Blocker, ...] | None = None
@@ -312,12 +336,13 @@ class Why(Freshness, frozen=True, kw_only=True):
 
 
 class HistoryEntry(Response, frozen=True, kw_only=True):
-    """A committed change.
+    """One change to the state of the cluster, as listed in its history.
 
     Attributes:
-        kind: kind of change; `by`: node or operator that made it.
-        before, after: acting version before and after the change.
-        inputs: data that the decision was based on.
+        kind: The kind of change.
+        by: The node or operator that made it.
+        before, after: The acting version before and after the change.
+        inputs: The data that the decision was based on.
     """
 
     id: str = ""
@@ -333,32 +358,39 @@ class HistoryEntry(Response, frozen=True, kw_only=True):
 
 
 class History(Response, frozen=True, kw_only=True):
-    """`entries`: newest first."""
+    """The latest changes to the state of the cluster.
+
+    Attributes:
+        entries: The changes, newest first.
+    """
 
     entries: tuple[HistoryEntry, ...] = ()
 
 
 class SlowMember(Response, frozen=True, kw_only=True):
-    """One of the last members to confirm a raise."""
+    """One of the last members to confirm a new acting version."""
 
     name: str = ""
     confirmed_ms: float = 0.0
 
 
 class Raise(Response, frozen=True, kw_only=True):
-    """Times of one raise, in milliseconds after the floor, by the clock of its master.
+    """The timings of one rise of the acting version.
+
+    They are milliseconds on the master's clock, from the moment at which the cluster was closed to
+    the old release (the floor).
 
     Attributes:
-        before, version: acting version before and after it.
-        at: time of the floor.
-        nodes: members that have confirmed the version.
-        acknowledged_ms: when members acknowledged the floor; of many members only some.
-        raised_ms: when the acting version rose.
-        persisted_ms: when members had that on disk.
-        switched_ms: when they began to operate at it.
-        confirmed_ms: when members confirmed that they operate at it.
-        settled_ms: when the last one had confirmed.
-        slowest: the last members to confirm.
+        before, version: The acting version before and after the raise.
+        at: When the cluster was closed to the old release.
+        nodes: The number of members that have confirmed the version.
+        acknowledged_ms: When members acknowledged the floor; only a sample in a large cluster.
+        raised_ms: When the acting version rose.
+        persisted_ms: When members had the new version on disk.
+        switched_ms: When members began to operate at it.
+        confirmed_ms: When members confirmed that they operate at it.
+        settled_ms: When the last member had confirmed.
+        slowest: The last members to confirm.
     """
 
     version: str = ""
@@ -377,16 +409,20 @@ class Raise(Response, frozen=True, kw_only=True):
 
 
 class Raises(Response, frozen=True, kw_only=True):
-    """`raises`: the latest ones, newest first."""
+    """The timings of the latest rises of the acting version.
+
+    Attributes:
+        raises: The latest raises, newest first.
+    """
 
     raises: tuple[Raise, ...] = ()
 
 
 class OutputLine(Response, frozen=True, kw_only=True):
-    """A line of output.
+    """A line printed by a node's program, or by a command of an upgrade step.
 
     Attributes:
-        id: unique, ascending.
+        id: A unique, ascending number.
         source: `program`, or the setting of the step, such as `install_command`.
     """
 
@@ -398,13 +434,21 @@ class OutputLine(Response, frozen=True, kw_only=True):
 
 
 class Output(Response, frozen=True, kw_only=True):
-    """`lines`: what the program and the steps of the node have printed, oldest first."""
+    """The recent output of a node's program and upgrade steps.
+
+    Attributes:
+        lines: The printed lines, oldest first.
+    """
 
     lines: tuple[OutputLine, ...] = ()
 
 
 class Event(Response, frozen=True, kw_only=True):
-    """An event. `revision`: of the newest cluster record that the node knew."""
+    """Something that happened on a node, as listed in its event stream.
+
+    Attributes:
+        revision: The revision of the newest cluster record that the node knew.
+    """
 
     at: str | None = None
     at_ms: int | None = None
@@ -415,7 +459,11 @@ class Event(Response, frozen=True, kw_only=True):
 
 
 class Finding(Response, frozen=True, kw_only=True):
-    """Result of one check. `level`: `ok`, `warning` or `error`."""
+    """The result of one check of `peerupgrade doctor`.
+
+    Attributes:
+        level: `ok`, `warning` or `error`.
+    """
 
     level: str = ""
     subject: str = ""
@@ -424,30 +472,51 @@ class Finding(Response, frozen=True, kw_only=True):
 
 
 class Doctor(Response, frozen=True, kw_only=True):
-    """`findings`: in the order of the checks."""
+    """The results of `peerupgrade doctor`, which checks servers, settings and clocks.
+
+    Attributes:
+        findings: The results, in the order of the checks.
+    """
 
     findings: tuple[Finding, ...] | None = None
 
 
 class Notified(Response, frozen=True, kw_only=True):
-    """`receivers`: why each has refused the message, by its setting; empty if it has not."""
+    """The result of sending a test notification.
+
+    Attributes:
+        receivers: For the setting of each receiver, why it has refused the message; empty if it has
+            accepted it.
+    """
 
     receivers: dict[str, str] = field(default_factory=dict)
 
 
 class Excluded(Response, frozen=True, kw_only=True):
-    """`excluded`: name of the former member."""
+    """The confirmation that a member was removed from the cluster.
+
+    Attributes:
+        excluded: The name of the former member.
+    """
 
     excluded: str = ""
 
 
 class Resigned(Response, frozen=True, kw_only=True):
-    """`resigned`: the node gave up mastership."""
+    """The answer to a request that the master hand its role to another node.
+
+    Attributes:
+        resigned: Whether the node gave up the role of master.
+    """
 
     resigned: bool = False
 
 
 class Away(Response, frozen=True, kw_only=True):
-    """`away`: as requested."""
+    """The confirmation that a node was taken out of service, or returned to it.
+
+    Attributes:
+        away: The state that was requested.
+    """
 
     away: bool | None = None

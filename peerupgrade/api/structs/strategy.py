@@ -51,14 +51,17 @@ else:
 
 
 def options_of(strategy: rollout_options.Strategy) -> StrategyOptions:
-    """Convert a strategy to the form that requests and responses use."""
+    """Convert a rollout's strategy to the options that API requests and responses use."""
     values = rollout_options.to_options(strategy)
     share = values.pop("budget_percent")
     return StrategyOptions(**values | ({"budget": f"{share}%"} if share else {}))
 
 
 def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
-    """Read a strategy from a response; values that only newer releases know are ignored."""
+    """Convert the rollout options of a response to a strategy, ignoring values it cannot parse.
+
+    Such values come from newer releases.
+    """
     strategy = rollout_options.ONE_BY_ONE
     for name, value in _given(options).items():
         try:
@@ -72,12 +75,12 @@ def changes_in(options: StrategyChanges) -> rollout_options.Changes:
     """Read the strategy options of a request.
 
     Raises:
-        ConfigError: a value cannot be used.
+        ConfigError: A value is invalid.
     """
     return rollout_options.parse_options(_given(options))
 
 
 def _given(options: Any) -> dict[str, Any]:
-    """Return the options that have a value."""
+    """Return the rollout options that are not None, as a dictionary by name."""
     values = {name: getattr(options, name, None) for name in rollout_options.OPTIONS}
     return {name: value for name, value in values.items() if value is not None}

@@ -11,14 +11,14 @@ from peerupgrade.api.structs.strategy import StrategyOptions
 
 
 class RolloutMember(Response, frozen=True, kw_only=True):
-    """One node in a rollout.
+    """The progress of one node in a rollout, which upgrades the nodes in turn.
 
     Attributes:
         membership: `serving`, `standby` or `away`.
-        reachable: false if gossip cannot reach it; null if that is unknown.
+        reachable: False if gossip cannot reach the node; null if that is unknown.
         state: `waiting`, `in_progress`, `done` or `skipped`.
-        step, step_state, attempt, note: progress of its upgrade, or of the step `prepare` while it
-            waits; null before that.
+        step, step_state, attempt, note: The progress of its upgrade, or of the step `prepare` while
+            it waits; null before that.
     """
 
     name: str = ""
@@ -37,20 +37,21 @@ class RolloutMember(Response, frozen=True, kw_only=True):
 
 
 class Rollout(Response, frozen=True, kw_only=True):
-    """The rollout in progress.
+    """The rollout in progress, which upgrades the nodes in turn.
 
     Attributes:
-        failed: nodes that were left out after a failure.
-        pause: no further node is taken down.
-        aborted: it ends once the nodes that are down are back.
-        rollback: all upgraded nodes are rolled back; `cause`: why, if no operator requested it.
-        rolling_back: nodes that are rolled back because they became unhealthy.
-        prepare_only: it ends once every node has prepared the version.
-        task: what every node runs instead of an upgrade; empty if `version` is installed.
-        downgrade: `version` is older than what the nodes have.
-        done, total: number of nodes.
-        remaining_s: estimate; null if there is none.
-        members: in the order of the rollout.
+        failed: The nodes that were left out after a failure.
+        pause: The pause, if any, during which no further node is taken down.
+        aborted: Whether the rollout ends once the nodes that are down are back.
+        rollback: Whether all upgraded nodes are rolled back.
+        cause: Why they are rolled back, if no operator requested it.
+        rolling_back: The nodes that are rolled back because they became unhealthy.
+        prepare_only: Whether the rollout ends once every node has prepared the version.
+        task: What every node runs instead of an upgrade; empty if `version` is installed.
+        downgrade: Whether `version` is older than what the nodes have.
+        done, total: The number of finished nodes, and of all nodes.
+        remaining_s: The estimated seconds until the end; null without an estimate.
+        members: The nodes, in the order of the rollout.
     """
 
     id: str = ""
@@ -80,10 +81,11 @@ class EndedRollout(Response, frozen=True, kw_only=True):
 
     Attributes:
         outcome: `done`, `prepared`, `aborted` or `rolled back`.
-        skipped: nodes that were left out.
-        cause: why it was rolled back, if no operator requested it.
-        task: as for `Rollout`.
-        all_left_out: nothing has happened on any node, because all were skipped or have failed.
+        skipped: The nodes that were left out.
+        cause: Why it was rolled back, if no operator requested it.
+        task: What every node ran instead of an upgrade; empty if `version` was installed.
+        all_left_out: Whether nothing has happened on any node, because all were skipped or have
+            failed.
     """
 
     id: str = ""
@@ -104,7 +106,8 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     """The rollout or task in progress, and the last ones that ended, if any.
 
     Attributes:
-        switch_pending: the acting version is about to rise, or a node has not confirmed it yet.
+        switch_pending: Whether the acting version is about to rise, or a node has not confirmed it
+            yet.
     """
 
     acting: str | None = None
@@ -117,12 +120,12 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):
-    """Something that lasted.
+    """A period in the timeline of a rollout: one step of a node's upgrade, or a pause.
 
     Attributes:
-        what: step of a node upgrade, with its state if it did not just run, such as `install
-            failed`; empty if it is not known.
-        from_s, to_s: seconds since the rollout began.
+        what: The step, followed by its state unless it simply ran, such as `install failed`; empty
+            if it is not known.
+        from_s, to_s: The start and the end, in seconds since the rollout began.
     """
 
     what: str = ""
@@ -131,7 +134,11 @@ class TimelinePart(Response, frozen=True, kw_only=True):
 
 
 class TimelineNode(Response, frozen=True, kw_only=True):
-    """A node; `parts`: empty while it waits."""
+    """One node in the timeline of a rollout.
+
+    Attributes:
+        parts: The steps of its upgrade; empty while it waits.
+    """
 
     name: str = ""
     parts: tuple[TimelinePart, ...] = ()
@@ -141,11 +148,11 @@ class Timeline(Response, frozen=True, kw_only=True):
     """The latest rollout over time, as far as the history has it.
 
     Attributes:
-        title: such as `rollout to 2.0`; empty if there was none.
-        outcome: how it ended; empty while it runs.
-        duration_s: until its end, or until now.
-        pauses: when no further node was taken down.
-        nodes: in the order of their upgrades.
+        title: A title such as `rollout to 2.0`; empty if there was no rollout.
+        outcome: How the rollout ended; empty while it runs.
+        duration_s: The seconds until its end, or until now.
+        pauses: The periods in which no further node was taken down.
+        nodes: The nodes, in the order of their upgrades.
     """
 
     title: str = ""
@@ -158,13 +165,13 @@ class Timeline(Response, frozen=True, kw_only=True):
 
 
 class PlannedNode(Response, frozen=True, kw_only=True):
-    """A node in a plan.
+    """A node in the plan of an upgrade.
 
     Attributes:
         membership: `serving`, `standby` or `away`.
-        reachable: false if its lease has ended or gossip cannot reach it.
-        resigns: it hands mastership over before it is taken down.
-        slot_by: holder of the permission to take it down; null if there is none.
+        reachable: False if its lease has ended or gossip cannot reach it.
+        resigns: Whether it hands the role of master over before it is taken down.
+        slot_by: The holder of the permission to take it down; null if there is none.
     """
 
     name: str = ""
@@ -178,12 +185,12 @@ class PlannedNode(Response, frozen=True, kw_only=True):
 
 
 class Batch(Response, frozen=True, kw_only=True):
-    """Nodes that are down together if all node upgrades take equally long.
+    """Nodes in an upgrade plan that are down together, if all upgrades take equally long.
 
     Attributes:
-        after: what the batch waits for: a free `place`, `all` earlier nodes, or `resume` by an
+        after: What the batch waits for: a free `place`, `all` earlier nodes, or `resume` by an
             operator.
-        starts_at: estimated start.
+        starts_at: The estimated start.
     """
 
     nodes: tuple[str, ...] = ()
@@ -193,7 +200,11 @@ class Batch(Response, frozen=True, kw_only=True):
 
 
 class Capacity(Response, frozen=True, kw_only=True):
-    """Members of a zone. `down_max`: how many the rollout takes down at the same time."""
+    """How many members a zone has, how many serve, and how many an upgrade would take down.
+
+    Attributes:
+        down_max: How many members the rollout takes down at the same time.
+    """
 
     zone: str = ""
     members: int | None = None
@@ -202,12 +213,12 @@ class Capacity(Response, frozen=True, kw_only=True):
 
 
 class IntermediateVersion(Response, frozen=True, kw_only=True):
-    """An upgrade that must come first.
+    """A version that the cluster must be upgraded to first, before the planned one.
 
     Attributes:
-        exists: false if no version can be both old and new enough.
-        at_least, below: range of suitable versions.
-        must_support: oldest version in use.
+        exists: False if no version can be both old and new enough.
+        at_least, below: The range of suitable versions.
+        must_support: The oldest version in use, which the intermediate version must support.
     """
 
     exists: bool = False
@@ -217,7 +228,7 @@ class IntermediateVersion(Response, frozen=True, kw_only=True):
 
 
 class PlannedSteps(Response, frozen=True, kw_only=True):
-    """The application's hooks for a version, and the nodes that have them."""
+    """The hooks, such as migrations, that an upgrade would run, and the nodes that have them."""
 
     phase: str = ""
     version: str = ""
@@ -225,7 +236,11 @@ class PlannedSteps(Response, frozen=True, kw_only=True):
 
 
 class PlannedConversion(Response, frozen=True, kw_only=True):
-    """One collection. `to_convert`: null while no member knows the new format."""
+    """How an upgrade would convert one collection of shared data.
+
+    Attributes:
+        to_convert: The number of records to convert; null while no member knows the new format.
+    """
 
     name: str = ""
     format: str | None = None
@@ -240,16 +255,18 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
     """What an upgrade would do.
 
     Attributes:
-        ok: the upgrade could finish; otherwise see `blockers`.
-        intermediate: version that must come first; null if none must.
-        order: nodes to upgrade, first to last; `batches`: the same, by time.
-        starts_at: earliest start; null if there is nothing to do.
-        turn_s: duration of a node upgrade in the last rollout.
-        duration_s: estimate for the whole rollout.
-        done: nodes that have the version; `skipped`: those left out.
-        no_rehearsal: why the conversion was not rehearsed; else empty.
-        blockers: reasons why this upgrade could not finish.
-        current_blockers: reasons why the upgrade in progress has not finished.
+        ok: Whether the upgrade could finish; otherwise see `blockers`.
+        intermediate: The version that must come first; null if none must.
+        order: The nodes to upgrade, first to last.
+        batches: The same nodes, grouped by when they are down.
+        starts_at: The earliest start; null if there is nothing to do.
+        turn_s: The duration of a node upgrade in the last rollout.
+        duration_s: The estimated duration of the whole rollout.
+        done: The nodes that already have the version.
+        skipped: The nodes that are left out.
+        no_rehearsal: Why the conversion was not rehearsed, or empty.
+        blockers: The reasons why this upgrade could not finish.
+        current_blockers: The reasons why the upgrade in progress has not finished.
     """
 
     ok: bool = False
@@ -289,12 +306,12 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
     """Whether the cluster can return to an older version.
 
     Attributes:
-        ok: it can; otherwise see `obstacles`.
-        lowers: the acting version falls.
-        records: number of records of shared data.
-        order: nodes that get `version` installed, first to last.
-        strategy: of that rollout; null if nothing is installed.
-        warnings: missing safeguards of that rollout.
+        ok: Whether it can; otherwise see `obstacles`.
+        lowers: Whether the acting version would fall.
+        records: The number of records of shared data.
+        order: The nodes that get `version` installed, first to last.
+        strategy: The options of that rollout; null if nothing is installed.
+        warnings: The safeguards that are missing from that rollout.
     """
 
     ok: bool = False
@@ -309,7 +326,12 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
 
 
 class Admission(Response, frozen=True, kw_only=True):
-    """`membership`: state that the node would get; null if refused. `rule`: why it cannot serve."""
+    """How the cluster would answer a node that asks to join with a given version.
+
+    Attributes:
+        membership: The state that the node would get; null if it would be refused.
+        rule: The rule that would keep it from serving.
+    """
 
     membership: str | None = None
     rule: str = ""
@@ -319,8 +341,8 @@ class Deployment(Freshness, frozen=True, kw_only=True):
     """Whether a node with these versions would be admitted.
 
     Attributes:
-        ok: a new node would be admitted; otherwise `error` and `hint` explain why not.
-        new_node, member: result for a new node, and for a member that installs the version.
+        ok: Whether a new node would be admitted; otherwise `error` and `hint` explain why not.
+        new_node, member: The result for a new node, and for a member that installs the version.
     """
 
     ok: bool = False
