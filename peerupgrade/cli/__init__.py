@@ -30,7 +30,7 @@ installed anywhere, and switch to the new one once the last node has it.
   peerupgrade why                              explain what the upgrade waits for
 """
 
-# What people type on a bad day.
+# Commands that people guess in an emergency, and the real ones to suggest.
 _MEANT = {
     "clean": "start-over",
     "log": "upgrade logs",
@@ -40,19 +40,15 @@ _MEANT = {
     "upgrade rollback": "upgrade abort --rollback",
     "upgrade stop": "upgrade pause, or upgrade abort",
 }
-_SKIP, _BETWEEN = "--skip", "\0"  # no argument of a process can contain it
+_SKIP, _BETWEEN = "--skip", "\0"  # no argument of a process can contain a NUL
 _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 EXIT_CODES = {code: code.meaning for code in ExitCode}
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command.
+    """Run one command of the command line, and return its exit code.
 
-    Args:
-        argv: arguments. Default: those of the process.
-
-    Returns:
-        The exit code.
+    Without `argv`, the arguments of the process are used.
     """
     buffer_stdout()
     words = list(sys.argv[1:] if argv is None else argv)
@@ -96,7 +92,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _check_version_option(words: Sequence[str]) -> None:
-    """Refuse `--version 1.0` after a command, for which the library prints our own version.
+    """Refuse `--version 1.0` after a command, where cyclopts would print peerupgrade's version.
 
     Raises:
         ConfigError: The hint says how the command takes a version.
@@ -116,9 +112,10 @@ def _check_version_option(words: Sequence[str]) -> None:
 
 
 def _with_one_skip(words: Sequence[str]) -> list[str]:
-    """Join all `--skip` into the first; `_to_value` splits them again.
+    """Merge all `--skip` options into one argument, which `_to_value` splits again.
 
-    It can name thousands of nodes, and the library looks at all later words for each option.
+    A command can skip thousands of nodes, and cyclopts would be slow: for each option, it looks at
+    all later words.
     """
     kept, names, first, at = list[str](), list[str](), 0, 0
     while at < len(words) and words[at] != "--":
@@ -192,21 +189,27 @@ def _debugging() -> bool:
 
 
 def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
-    """Convert an argument; 4.5 is no whole number, although the library would round it."""
+    """Convert an argument to its type, refusing 4.5 for an integer, which cyclopts would round."""
     from cyclopts import convert
 
     from peerupgrade.reading.texts import variable
 
     tokens = [
-        one.evolve(value=variable(one.keyword)) if one.keyword and one.source == "env" else one
-        for one in tokens
+        token.evolve(value=variable(token.keyword))
+        if token.keyword and token.source == "env"
+        else token
+        for token in tokens
     ]
-    if any(one.keyword == _SKIP for one in tokens):
-        tokens = [one.evolve(value=name) for one in tokens for name in one.value.split(_BETWEEN)]
+    if any(token.keyword == _SKIP for token in tokens):
+        tokens = [
+            token.evolve(value=name) for token in tokens for name in token.value.split(_BETWEEN)
+        ]
     numbers = tokens if int in (kind, *get_args(kind)) else ()
-    for one in numbers:
-        if re.fullmatch("[+-]?[0-9]+", one.value) is None:
-            given = f"{one.keyword} is {one.value!r}, " if one.keyword else f"{one.value!r} is "
+    for token in numbers:
+        if re.fullmatch("[+-]?[0-9]+", token.value) is None:
+            given = (
+                f"{token.keyword} is {token.value!r}, " if token.keyword else f"{token.value!r} is "
+            )
             raise ConfigError(f"{given}not a whole number")
     return convert(kind, tokens)
 

@@ -1,6 +1,7 @@
-"""Every command with its function and its help, from `commands.json`; see `declare`.
+"""Registers all commands and their help texts, which are read from `commands.json`.
 
-Functions are only imported when their command runs.
+That file is generated from the functions with a `@command` decorator. A function is imported only
+when its command runs.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from cyclopts import App, Group
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One command.
+    """A command of the command line, as listed in `commands.json`.
 
     Attributes:
-        run: module in this package, and function.
-        summary: one sentence, also shown in the list of commands.
-        details: further paragraphs.
-        examples: command lines that can be pasted.
-        words, responds, prints, deprecated: see `declare`.
+        run: The function that runs the command, as `module:function` within this package.
+        summary: One sentence, which is also shown in the list of commands.
+        details: Further paragraphs of help.
+        examples: Command lines that can be pasted.
+        words, responds, prints, deprecated: The arguments of the `@command` decorator.
     """
 
     words: str
@@ -37,12 +38,12 @@ class Command:
 
     @property
     def help(self) -> str:
-        """Complete help text; the terminal wraps its paragraphs."""
+        """The command's complete help text, with unwrapped paragraphs for the terminal to wrap."""
         paragraphs = [" ".join(text.split()) for text in self.details.split("\n\n")]
         examples = "\n".join(f"    {line}" for line in self.examples.strip().splitlines())
         deprecated = self.deprecated and f"Deprecated: {self.deprecated}."
-        parts = (self.summary, deprecated, *paragraphs, "For example:", examples)
-        return "\n\n".join(part for part in parts if part)
+        sections = (self.summary, deprecated, *paragraphs, "For example:", examples)
+        return "\n\n".join(part for part in sections if part)
 
 
 NOUNS = {
@@ -58,8 +59,8 @@ NOUNS = {
 }
 
 GROUPS: Mapping[str, tuple[Command, ...]] = {
-    group: tuple(Command(**one) for one in found)
-    for group, found in json.loads(
+    group: tuple(Command(**entry) for entry in entries)
+    for group, entries in json.loads(
         (resources.files("peerupgrade.cli") / "commands.json").read_text("utf-8")
     ).items()
 }
@@ -77,11 +78,15 @@ def deprecation(words: Sequence[str]) -> str:
 def ending_with(word: str) -> list[str]:
     """Return the commands that end with a word, such as `upgrade logs` for `logs`."""
     every = (command for commands in GROUPS.values() for command in commands)
-    return [one.words for one in every if one.words.split()[-1] == word and not one.deprecated]
+    return [
+        command.words
+        for command in every
+        if command.words.split()[-1] == word and not command.deprecated
+    ]
 
 
 def add_commands(app: App) -> None:
-    """Register every command, in this order, those of a noun below it."""
+    """Register all commands in order, grouping those with the same first word below it."""
     places = count()
     for title, commands in GROUPS.items():
         group, nouns = Group.create_ordered(title), dict[str, App]()

@@ -13,7 +13,7 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class Declared(NamedTuple):
-    """A command; see `command`."""
+    """The function of a command, together with the arguments of its `@command` decorator."""
 
     words: str
     run: Any  # the function
@@ -28,16 +28,17 @@ DECLARED: list[Declared] = []  # of all modules that were imported
 def command(
     words: str, *, responds: str = "", prints: str = "", deprecated: str = ""
 ) -> Callable[[_F], _F]:
-    """Decorator: run a function for a command.
+    """Decorator: make a function a command of the command line, with its docstring as help.
 
     Its docstring begins with a sentence, which is also shown in the list of commands. After further
     paragraphs, a section `Examples:` has command lines that can be pasted.
 
     Args:
-        words: words after `peerupgrade` on the command line.
-        responds: endpoint of the HTTP API whose response `-o json` prints; "" if it asks no node.
-        prints: the type of another JSON, as module and name; "" if there is none.
-        deprecated: what to use instead.
+        words: The words after `peerupgrade` on the command line.
+        responds: The endpoint of the HTTP API whose response `-o json` prints, or "" if the command
+            asks no node.
+        prints: The type of any other JSON that the command prints, as `module:name`.
+        deprecated: What to use instead, if the command is deprecated.
     """
 
     def declare(run: _F) -> _F:

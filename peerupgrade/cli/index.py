@@ -24,10 +24,10 @@ _GROUPS: Mapping[str, tuple[str, ...]] = {
 
 
 def index() -> bytes:
-    """Return the contents of `commands.json`."""
+    """Generate the contents of `commands.json`, which lists every command with its help."""
     groups = {
         group.replace("_", " ").capitalize(): [
-            one for module in _modules(group, first) for one in _commands(f"{group}.{module}")
+            entry for module in _modules(group, first) for entry in _commands(f"{group}.{module}")
         ]
         for group, first in _GROUPS.items()
     }
@@ -36,14 +36,14 @@ def index() -> bytes:
 
 def _modules(group: str, first: tuple[str, ...]) -> list[str]:
     package = import_module(f"peerupgrade.cli.{group}")
-    found = sorted(one.name for one in iter_modules(package.__path__))
-    return [*first, *(name for name in found if name not in first)]
+    names = sorted(module.name for module in iter_modules(package.__path__))
+    return [*first, *(name for name in names if name not in first)]
 
 
 def _commands(module: str) -> Iterator[Mapping[str, str]]:
     name = import_module(f"peerupgrade.cli.{module}").__name__
-    found = (one for one in DECLARED if one.run.__module__ == name)
-    for declared in sorted(found, key=lambda one: one.run.__code__.co_firstlineno):
+    commands = (entry for entry in DECLARED if entry.run.__module__ == name)
+    for declared in sorted(commands, key=lambda entry: entry.run.__code__.co_firstlineno):
         run = f"{module}:{declared.run.__name__}"
         yield {"words": declared.words, "run": run, **_help(declared)}
 
@@ -51,7 +51,7 @@ def _commands(module: str) -> Iterator[Mapping[str, str]]:
 def _help(declared: Declared) -> Mapping[str, str]:
     text, _, examples = cleandoc(declared.run.__doc__).partition("\n\nExamples:\n")
     summary, _, details = text.partition("\n\n")
-    found = {
+    fields = {
         "summary": " ".join(summary.split()),
         "details": details,
         "examples": cleandoc(examples),
@@ -59,4 +59,4 @@ def _help(declared: Declared) -> Mapping[str, str]:
         "prints": declared.prints,
         "deprecated": declared.deprecated,
     }
-    return {name: text for name, text in found.items() if text}
+    return {name: text for name, text in fields.items() if text}

@@ -56,7 +56,7 @@ _COLUMNS = 88
 
 
 def library() -> str:
-    """Return the reference as Markdown."""
+    """Return the reference of the Python library as Markdown, for the guide."""
     return "\n\n".join(paragraph for paragraph in _paragraphs() if paragraph)
 
 
@@ -75,7 +75,7 @@ def _paragraphs() -> Iterator[str]:
 
 
 def _public(thing: Any, import_line: str) -> Iterator[str]:
-    """Describe a function, or a class with its methods."""
+    """Yield the Markdown paragraphs that document a function, or a class with its methods."""
     name = thing.__name__
     if name == "Settings":
         yield from _settings(thing, import_line)
@@ -94,7 +94,7 @@ def _public(thing: Any, import_line: str) -> Iterator[str]:
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
     """Yield the public methods and properties, without old names and those of other libraries."""
-    members = {name: one for base in reversed(kind.__mro__) for name, one in vars(base).items()}
+    members = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
     for name, member in members.items():
         function = member.fget if isinstance(member, property) else member
         is_public = not name.startswith("_") and f"{kind.__name__}.{name}" not in _INTERNAL
@@ -106,19 +106,21 @@ def _members(kind: type) -> Iterator[tuple[str, Any]]:
 
 def _settings(kind: Any, import_line: str) -> Iterator[str]:
     yield _code(f'{import_line}Settings(name="web-1", installed="2.0", ...)')
-    links = (f"[`{one.name}`](settings.md#{one.name})" for one in dataclasses.fields(kind))
+    links = (f"[`{field.name}`](settings.md#{field.name})" for field in dataclasses.fields(kind))
     yield "The settings of a node, which cannot be changed later. All are keyword arguments:"
     yield f"{', '.join(links)}."
 
 
 def _endpoints(client: type) -> str:
     rows = ["| method | endpoint | purpose |", "| --- | --- | --- |"]
-    for name, one in inspect.getmembers(client, lambda one: isinstance(one, Endpoint)):
-        if one.scope is not Scope.PAGE:
-            use = "async for ... in" if isinstance(one, Stream) else "await"
-            route = f"{one.method} {one.path}"
+    for name, endpoint in inspect.getmembers(
+        client, lambda endpoint: isinstance(endpoint, Endpoint)
+    ):
+        if endpoint.scope is not Scope.PAGE:
+            use = "async for ... in" if isinstance(endpoint, Stream) else "await"
+            route = f"{endpoint.method} {endpoint.path}"
             link = f"[`{route}`](http.md#{heading_id(route)})"
-            rows.append(f"| `{use} {name}()` | {link} | {one.text} |")
+            rows.append(f"| `{use} {name}()` | {link} | {endpoint.text} |")
     return "\n".join(rows)
 
 
@@ -150,22 +152,24 @@ def _signature(name: str, thing: Any) -> str:
     line = f"{start} {name}({', '.join(parameters)}){end}"
     if len(line) <= _COLUMNS:
         return line
-    return "\n".join([f"{start} {name}(", *(f"    {one}," for one in parameters), f"){end}"])
+    return "\n".join(
+        [f"{start} {name}(", *(f"    {parameter}," for parameter in parameters), f"){end}"]
+    )
 
 
 def _parameters(signature: inspect.Signature) -> Iterator[str]:
     has_star = False
-    for one in signature.parameters.values():
-        if one.kind is one.KEYWORD_ONLY and not has_star:
+    for arg in signature.parameters.values():
+        if arg.kind is arg.KEYWORD_ONLY and not has_star:
             yield "*"
-        has_star |= one.kind in (one.KEYWORD_ONLY, one.VAR_POSITIONAL)
-        stars = "*" if one.kind is one.VAR_POSITIONAL else "**" * (one.kind is one.VAR_KEYWORD)
-        if one.name != "self" and not one.name.startswith("_"):
-            yield f"{stars}{one.name}{_annotation(': ', one.annotation)}{_default(one.default)}"
+        has_star |= arg.kind in (arg.KEYWORD_ONLY, arg.VAR_POSITIONAL)
+        stars = "*" if arg.kind is arg.VAR_POSITIONAL else "**" * (arg.kind is arg.VAR_KEYWORD)
+        if arg.name != "self" and not arg.name.startswith("_"):
+            yield f"{stars}{arg.name}{_annotation(': ', arg.annotation)}{_default(arg.default)}"
 
 
 def _annotation(separator: str, annotation: object) -> str:
-    """Return a type as the source has it, unless it has a private name that nobody can look up."""
+    """Return `separator` and a type annotation, or "" if it is missing or uses private names."""
     if annotation is inspect.Signature.empty:
         return ""
     text = annotation if isinstance(annotation, str) else inspect.formatannotation(annotation)
@@ -197,9 +201,9 @@ def _described(thing: Any) -> Iterator[str]:
 
 def _sections(parsed: Docstring) -> Iterator[str]:
     named: dict[str, list[tuple[str, DocstringMeta]]] = {
-        "Arguments": [(one.arg_name, one) for one in parsed.params if one.args[0] == "param"],
-        "Attributes": [(one.arg_name, one) for one in parsed.params if one.args[0] != "param"],
-        "Raises": [(one.type_name or "", one) for one in parsed.raises],
+        "Arguments": [(item.arg_name, item) for item in parsed.params if item.args[0] == "param"],
+        "Attributes": [(item.arg_name, item) for item in parsed.params if item.args[0] != "param"],
+        "Raises": [(item.type_name or "", item) for item in parsed.raises],
     }
     for title, items in named.items():
         if title == "Raises":
@@ -209,8 +213,8 @@ def _sections(parsed: Docstring) -> Iterator[str]:
         if items:
             yield f"**{title}:**"
             yield "\n".join(
-                f"- `{name.replace(', ', '`, `')}`: {_one_line(one.description)}"
-                for name, one in items
+                f"- `{name.replace(', ', '`, `')}`: {_one_line(item.description)}"
+                for name, item in items
             )
 
 

@@ -8,13 +8,13 @@ from msgspec import Struct
 
 
 class Simulation(Struct, frozen=True):
-    """Output of `sim`.
+    """The JSON output of `peerupgrade sim`, which simulates upgrades under random faults.
 
     Attributes:
-        seeds, simulated_s, took_s, events, raises: totals.
-        fired, crash_points, exercised: how often each fault, crash point and invariant occurred.
-        failed: seeds that broke an invariant.
-        never_tried: faults and invariants that did not occur, although there were enough seeds.
+        seeds, simulated_s, took_s, events, raises: The totals over all seeds.
+        fired, crash_points, exercised: How often each fault, crash point and invariant occurred.
+        failed: The seeds that broke an invariant.
+        never_tried: The faults and invariants that did not occur, although there were enough seeds.
     """
 
     seeds: int
@@ -30,22 +30,23 @@ class Simulation(Struct, frozen=True):
 
 
 class FailedSeed(Struct, frozen=True):
-    """A seed that broke an invariant."""
+    """The random seed of a simulation that broke an invariant, and the violation."""
 
     seed: int
     problem: str
 
 
 class Exploration(Struct, frozen=True):
-    """Output of `explore` for one small cluster.
+    """The JSON output of `peerupgrade explore` for one small cluster.
 
     Attributes:
-        states, transitions, depth: size of the search.
-        seconds: duration.
-        reached: how often each situation was reached; `never_reached`: those that were not.
-        recovered: states from which the upgrade completed.
-        operator_needed: states that name a remedy instead, by blocker.
-        problem: the invariant that was broken; "" if none was.
+        states, transitions, depth: The size of the search.
+        seconds: The duration of the search.
+        reached: How often each expected situation was reached.
+        never_reached: The expected situations that were not reached.
+        recovered: The number of sampled states from which the upgrade completed.
+        operator_needed: The number of sampled states that need an operator instead, by blocker.
+        problem: The invariant that was broken, or "" if none was.
     """
 
     states: int
@@ -60,13 +61,13 @@ class Exploration(Struct, frozen=True):
 
 
 class Gates(Struct, frozen=True):
-    """Output of `gates`."""
+    """The JSON output of `peerupgrade gates`: the places that depend on the acting version."""
 
     gates: list[FoundGate]
 
 
 class FoundGate(Struct, frozen=True):
-    """A place that depends on the acting version. `problem`: null if nothing is wrong."""
+    """A call in a program that depends on the acting version; `problem` is null if it is fine."""
 
     path: str
     line: int
@@ -76,19 +77,19 @@ class FoundGate(Struct, frozen=True):
 
 
 class KeyList(Struct, frozen=True):
-    """Output of `keyring list`."""
+    """The JSON output of `peerupgrade keyring list`."""
 
     keys: list[KnownKey]
 
 
 class ChangedKeys(KeyList, frozen=True):
-    """Output of the other commands of `keyring`; `key`: id of the key that they are about."""
+    """The JSON output of `keyring add`, `use` and `remove`; `key` is the affected key's id."""
 
     key: str = ""
 
 
 class KnownKey(Struct, frozen=True):
-    """A key by its id. `seals`: it encrypts."""
+    """The id of a gossip key, and whether outgoing packets are encrypted with it (`seals`)."""
 
     key: str
     seals: bool

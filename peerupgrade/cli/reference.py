@@ -1,4 +1,4 @@
-"""Writes the tables of the guide from the code: `scripts/reference`.
+"""Generates the reference tables of the guide from the code, for `scripts/reference`.
 
 A page has a mark `<!-- table: NAME -->` where a table of `TABLES` belongs. Everything from there to
 `<!-- end -->` is replaced.
@@ -36,12 +36,12 @@ _ERROR = re.compile(r"When: (.*?)\s+State after: (.*?)\s+What to do: (.*)", re.D
 
 
 def with_tables(text: str) -> str:
-    """Return the text of a page with its tables as the code has them now."""
-    return _TABLE.sub(lambda found: f"{found[1]}\n{TABLES[found[2]]()}\n\n{found[3]}", text)
+    """Return the text of a guide page with its generated tables brought up to date."""
+    return _TABLE.sub(lambda match: f"{match[1]}\n{TABLES[match[2]]()}\n\n{match[3]}", text)
 
 
 def write(package: Path) -> None:
-    """Write the tables of all pages of the guide."""
+    """Regenerate the reference tables in all pages of the guide, in place."""
     for path in (package / "guide").glob("*.md"):
         path.write_text(with_tables(path.read_text("utf-8")), "utf-8")
 
@@ -53,7 +53,7 @@ def _rows(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
 
 
 def _described(kinds: type[Described]) -> str:
-    return _rows(("name", "meaning"), ((f"`{one}`", one.meaning) for one in kinds))
+    return _rows(("name", "meaning"), ((f"`{kind}`", kind.meaning) for kind in kinds))
 
 
 # --- settings and commands ------------------------------------------------------------------------
@@ -61,9 +61,9 @@ def _described(kinds: type[Described]) -> str:
 
 def _settings() -> str:
     def paragraphs() -> Iterator[str]:
-        for group, found in groupby(DECLARED.values(), lambda declared: declared.group):
+        for group, of_group in groupby(DECLARED.values(), lambda declared: declared.group):
             yield f"## {group}"
-            for declared in found:
+            for declared in of_group:
                 yield f"### `{declared.name}`"
                 yield declared.description
                 yield _setting_facts(declared)
@@ -109,7 +109,7 @@ def _help(words: str) -> str:
 
 
 def _strategy() -> str:
-    rows = ((f"`{option_name(one)}`", one.description) for one in OPTIONS.values())
+    rows = ((f"`{option_name(declared)}`", declared.description) for declared in OPTIONS.values())
     return _rows(("option", "meaning"), rows)
 
 
@@ -147,9 +147,13 @@ def _parameters(operation: Mapping[str, Any], schemas: Mapping[str, Any]) -> Ite
         if schema["properties"]:
             yield _fields(schema, schema["required"])
     elif operation["parameters"]:
-        found = {one["name"]: one["schema"] for one in operation["parameters"]}
-        required = [one["name"] for one in operation["parameters"] if one["required"]]
-        yield _fields({"properties": found}, required)
+        properties = {
+            parameter["name"]: parameter["schema"] for parameter in operation["parameters"]
+        }
+        required = [
+            parameter["name"] for parameter in operation["parameters"] if parameter["required"]
+        ]
+        yield _fields({"properties": properties}, required)
 
 
 def _response(response: Mapping[str, Any]) -> str:
@@ -182,7 +186,7 @@ def _type(schema: Mapping[str, Any]) -> str:
         target = document()["components"]["schemas"][name]
         return _type(target) if "enum" in target else f"[{name}](#{name.lower()})"
     if "anyOf" in schema:
-        null_last = sorted(schema["anyOf"], key=lambda one: one.get("type") == "null")
+        null_last = sorted(schema["anyOf"], key=lambda choice: choice.get("type") == "null")
         return " or ".join(map(_type, null_last))
     if "enum" in schema:
         return " or ".join(f"`{value}`" for value in schema["enum"])
@@ -199,13 +203,15 @@ def _errors() -> str:
     kinds = [errors.PeerUpgradeError]
     for kind in kinds:
         # Others are internal, and exist only once their module is imported.
-        kinds += [one for one in kind.__subclasses__() if one.__module__ == errors.__name__]
+        kinds += [
+            subclass for subclass in kind.__subclasses__() if subclass.__module__ == errors.__name__
+        ]
 
     def rows() -> Iterator[tuple[str, ...]]:
         for kind in kinds[1:]:
-            found = _ERROR.match(getdoc(kind) or "")
-            assert found, f"{kind.__name__} does not say when it is raised"
-            yield f"`{kind.__name__}`", *(" ".join(part.split()) for part in found.groups())
+            match = _ERROR.match(getdoc(kind) or "")
+            assert match, f"{kind.__name__} does not say when it is raised"
+            yield f"`{kind.__name__}`", *(" ".join(part.split()) for part in match.groups())
 
     return _rows(("error", "when", "state after", "what to do"), rows())
 
@@ -214,8 +220,12 @@ def _metrics() -> str:
     return _rows(
         ("metric", "labels", "meaning"),
         (
-            (f"`peerupgrade_{one}`", ", ".join(f"`{name}`" for name in one.labels), one.meaning)
-            for one in MetricName
+            (
+                f"`peerupgrade_{metric}`",
+                ", ".join(f"`{name}`" for name in metric.labels),
+                metric.meaning,
+            )
+            for metric in MetricName
         ),
     )
 

@@ -36,15 +36,15 @@ async def plan(version: _Version, /, *, target: Target = DEFAULT) -> int:
 
 
 def verdict_text(plan: DowngradePlan) -> str:
-    """Say whether something forbids a downgrade."""
+    """Return "go", or "no-go" with the number of obstacles, for the plan of a downgrade."""
     return "go" if plan.ok else f"no-go: {len(plan.obstacles)} below"
 
 
 def print_obstacles(plan: DowngradePlan) -> None:
     """Print everything that forbids a downgrade."""
-    for one in plan.obstacles:
+    for obstacle in plan.obstacles:
         print()
-        print_item(plain(one.rule), (plain(one.evidence), f"-> {plain(one.remedy)}"))
+        print_item(plain(obstacle.rule), (plain(obstacle.evidence), f"-> {plain(obstacle.remedy)}"))
 
 
 def _print(plan: DowngradePlan) -> None:
@@ -100,9 +100,11 @@ async def start(
 
 
 async def print_refusal(client: Client) -> None:
-    """Say why the master has refused a downgrade."""
+    """Print why the master has refused a downgrade, as recorded in the cluster's history."""
     entries = (await client.history()).entries
-    why = next((one.inputs for one in entries if one.kind == DecisionKind.DOWNGRADE_REFUSED), "")
+    why = next(
+        (entry.inputs for entry in entries if entry.kind == DecisionKind.DOWNGRADE_REFUSED), ""
+    )
     print_message(f"the master refused the downgrade: {why or 'see peerupgrade history'}")
 
 
@@ -110,9 +112,9 @@ async def is_lowered(client: Client, downgrades: int, *, settled: bool) -> bool:
     """Wait for the master's decision about a downgrade; return False if it was refused.
 
     Args:
-        client: of any node.
-        downgrades: number of completed downgrades before.
-        settled: whether to wait until all members have confirmed it.
+        client: A client for any node of the cluster.
+        downgrades: The cluster's count of completed downgrades before this one was requested.
+        settled: Whether to also wait until all members have confirmed the lower version.
     """
     while True:
         cluster = await client.cluster()

@@ -1,4 +1,4 @@
-"""Members that are taken out: `exclude`, `slot take`, `slot return`."""
+"""Commands that take members out of a cluster: `exclude`, `slot take`, `slot return`."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ async def return_slot(
 
 
 async def _granted(request: Callable[[], Awaitable[object]], *, wait: bool) -> None:
-    """Repeat a request while it is refused for a temporary reason."""
+    """Send a request; with `wait`, repeat it while it is refused for a temporary reason."""
     reported = ""
     while True:
         try:

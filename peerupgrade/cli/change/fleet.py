@@ -65,7 +65,10 @@ async def _show(fleet: Fleet, output: Output) -> int:
     else:
         print_table(
             ("CLUSTER", "STATE", "ACTING", "INSTALLED", "NOTE"),
-            ((one.name, one.state, one.acting, _counts(one.members), one.note) for one in states),
+            (
+                (state.name, state.state, state.acting, _counts(state.members), state.note)
+                for state in states
+            ),
         )
     return ExitCode.OK
 

@@ -1,4 +1,4 @@
-"""What holds the acting version: `hold`, `release`, `bake end`, and the commands of `freeze`."""
+"""Commands that hold back the acting version: `hold`, `release`, `bake end`, `freeze`."""
 
 from __future__ import annotations
 
@@ -130,14 +130,14 @@ async def remove_freeze(
 
 
 def _show_freezes(target: Target, client: Client, cluster: ClusterRecord) -> None:
-    """Print all freezes, as the cluster has them now."""
+    """Print the cluster's freezes, the periods without upgrades, as a table or as JSON."""
     if target.printed_json(client):
         return
     print_staleness(cluster)
     if cluster.freezes:
         print_table(
             ("PERIOD", "BY", "REASON"),
-            ((one.period, one.by, one.reason) for one in cluster.freezes),
+            ((freeze.period, freeze.by, freeze.reason) for freeze in cluster.freezes),
         )
     else:
         print("no freezes")

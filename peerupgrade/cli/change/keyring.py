@@ -1,4 +1,4 @@
-"""Gossip keys: `keygen`, `keyring list`, `add`, `use`, `remove`.
+"""Commands for the keys that encrypt packets between nodes: `keygen` and `keyring`.
 
 Keys are never arguments, which every user of the machine can see.
 """
@@ -28,7 +28,7 @@ _KEY_BYTES_MAX = 1024
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyringOptions:
-    """Options of all keyring commands."""
+    """The options that all `peerupgrade keyring` commands share."""
 
     keyring: Annotated[
         str, Parameter(env_var="PEERUPGRADE_KEYRING", help="File with the gossip keys.")

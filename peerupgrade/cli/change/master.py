@@ -1,4 +1,4 @@
-"""The master: `master show`, `master resign`."""
+"""Commands about the master, the node that makes decisions: `master show`, `master resign`."""
 
 from __future__ import annotations
 

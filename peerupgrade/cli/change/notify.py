@@ -1,4 +1,4 @@
-"""A test of notifications: `notify`."""
+"""The command `notify`, which sends a test notification."""
 
 from __future__ import annotations
 

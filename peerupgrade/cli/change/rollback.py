@@ -26,7 +26,7 @@ from peerupgrade.errors import ConfigError, ExitCode
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class RollbackScope(NodeScope):
-    """Options of a rollback beside its version and strategy."""
+    """The options of `peerupgrade rollback` other than its version and strategy."""
 
     yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False
 
@@ -95,10 +95,10 @@ async def rollback(
 
 
 async def _previous_version(client: Client) -> str:
-    """Return the version before the last upgrade, whether that is complete or not.
+    """Return the acting version before the last upgrade, whether that is complete or not.
 
     Raises:
-        ConfigError: the cluster does not know it, or has returned to it already.
+        ConfigError: The cluster does not know that version, or has already returned to it.
     """
     cluster = await client.cluster()
     last = cluster.last_upgrade

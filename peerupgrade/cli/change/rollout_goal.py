@@ -21,11 +21,11 @@ _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by thems
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """The end of one rollout.
+    """What a command with `--wait` waits for: the end of one rollout, in a given direction.
 
     Attributes:
-        rollout_id: "" if the cluster has never had a rollout.
-        rolls_back: whether the nodes are to get their previous version back.
+        rollout_id: The id of the rollout, or "" if the cluster has never had one.
+        rolls_back: Whether the nodes should get their previous version back.
     """
 
     rollout_id: str
@@ -34,13 +34,16 @@ class Goal:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The end of a wait. `failure` says why the goal was missed, and is "" if it was met."""
+    """The outcome of `--wait`: `failure` says why the goal was missed, or is "" on success."""
 
     failure: str = ""
 
 
 def goal_of(upgrade: Upgrade) -> Goal:
-    """Return the goal of a command whose response this is: to go on in the same direction."""
+    """Return what `--wait` should wait for: the rollout in this response, or else the last.
+
+    A running rollout is expected to keep its direction, forward or back.
+    """
     if upgrade.rollout is not None:
         return Goal(upgrade.rollout.id, upgrade.rollout.rollback)
     last = max(_ended(upgrade), key=lambda ended: ended.ended_at_ms or 0, default=None)
@@ -48,13 +51,15 @@ def goal_of(upgrade: Upgrade) -> Goal:
 
 
 def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
-    """Return how the wait for a goal ends; None while it goes on."""
+    """Return the outcome of waiting for a rollout to end, or None if the wait must continue."""
     if upgrade.live is False:
         return None
     rollout = upgrade.rollout
     if rollout is not None and rollout.id == goal.rollout_id:
         return None if rollout.pause is None else Verdict("the rollout is paused")
-    ended = next((one for one in _ended(upgrade) if one.id == goal.rollout_id), None)
+    ended = next(
+        (candidate for candidate in _ended(upgrade) if candidate.id == goal.rollout_id), None
+    )
     if ended is None:
         if goal.rollout_id:
             return Verdict("another rollout has followed, so the end of this one is not known")
@@ -66,7 +71,7 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
 
 
 def _ended(upgrade: Upgrade) -> list[EndedRollout]:
-    return [one for one in (upgrade.last_rollout, upgrade.last_task) if one is not None]
+    return [ended for ended in (upgrade.last_rollout, upgrade.last_task) if ended is not None]
 
 
 def _why_missed(goal: Goal, ended: EndedRollout) -> str:
@@ -77,7 +82,10 @@ def _why_missed(goal: Goal, ended: EndedRollout) -> str:
 
 
 def _why_unconfirmed(upgrade: Upgrade) -> Verdict | None:
-    """End the wait for the switch after a rollout if something has gone wrong and stays so."""
+    """Return a failure if an urgent problem keeps nodes from switching after a rollout.
+
+    Return None while the switch is only slow, or the problem is too recent to count.
+    """
     before_ms = (upgrade.now_ms or 0) - _RECOVERS_WITHIN_MS
     for blocker in upgrade.blockers:
         has_lasted = blocker.since_ms is not None and 0 < blocker.since_ms <= before_ms

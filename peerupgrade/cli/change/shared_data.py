@@ -31,7 +31,10 @@ async def show(*, target: Target = DEFAULT) -> None:
     if target.printed_json(client):
         return
     if cluster.collections:
-        print_pairs((plain(one.name), progress_text(one)) for one in cluster.collections)
+        print_pairs(
+            (plain(collection.name), progress_text(collection))
+            for collection in cluster.collections
+        )
     else:
         print("no shared data")
     if cluster.repartition is not None:

@@ -1,4 +1,4 @@
-"""Rollouts: `upgrade start|status|change|pause|resume|retry|skip|abort`."""
+"""Commands for rollouts: `upgrade start|status|change|pause|resume|retry|skip|abort`."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ _Now = Annotated[bool, flag("End the running step immediately instead of waiting
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class NodeScope:
-    """The nodes of a rollout."""
+    """The options `--skip` and `--where`, which choose the nodes of a rollout."""
 
     skip: Annotated[
         tuple[str, ...],
@@ -73,14 +73,14 @@ class NodeScope:
     ] = ()
 
     async def left_out(self, client: Client) -> tuple[str, ...]:
-        """Return the names of all nodes to leave out.
+        """Return the names of the nodes that `--skip` and `--where` leave out of a rollout.
 
         Raises:
-            ConfigError: `where` cannot be read, or no node matches.
+            ConfigError: `--where` is malformed, or no node matches it.
         """
         if not self.where:
             return self.skip
-        wanted = [one.partition("=") for one in self.where]
+        wanted = [condition.partition("=") for condition in self.where]
         if not all(label and equals for label, equals, _ in wanted):
             raise ConfigError(f"--where is {' '.join(self.where)!r}", hint="give LABEL=VALUE")
         others = []
@@ -104,7 +104,7 @@ _ALL_NODES = NodeScope()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class RolloutScope(NodeScope):
-    """Options of a rollout beside its version and strategy."""
+    """The options that choose a rollout's nodes, and the lowest version its release supports."""
 
     lowest_supported: Annotated[
         str | None,
@@ -121,7 +121,7 @@ ALL_NODES = RolloutScope()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class StartScope(RolloutScope):
-    """Options of a rollout that starts."""
+    """The options of `peerupgrade upgrade start` other than its version and strategy."""
 
     prepare_only: Annotated[
         bool, flag("End once every node has the version ready. None is taken down.")
@@ -149,7 +149,7 @@ class Control(Target):
     async def finish(
         self, client: Client, upgrade: Upgrade, message: str, goal: Goal | None = None
     ) -> int:
-        """Report the result of the command, or wait for the end of the rollout."""
+        """Print a command's result or, with `--wait`, follow the rollout; return the exit code."""
         if self.waits:
             print_message(message)
             return await _wait_for(goal or goal_of(upgrade), self, client, upgrade, self.timeout)
@@ -165,10 +165,12 @@ class Control(Target):
         *,
         prepare_only: bool = False,
     ) -> int | None:
-        """Wait for the rollout that is running or done, if a pipeline has repeated its command.
+        """With `--wait`, follow the existing rollout if a refused command only repeats it.
+
+        This lets a pipeline run the same command again. `rule` is the reason of the refusal.
 
         Returns:
-            The exit code, or None if the refusal by `rule` stands.
+            The exit code, or None if the refusal stands.
         """
         if not self.waits:
             return None
@@ -188,7 +190,10 @@ class Control(Target):
         send: Callable[..., Awaitable[Upgrade]],
         result: str,
     ) -> int:
-        """Send a command for one node after the other, until one is refused; then `finish`."""
+        """Send a command for each named node in turn, then report or wait as `finish` does.
+
+        A refusal stops the loop. `result` is printed after each name, such as "is skipped".
+        """
         *others, last = dict.fromkeys(names)
         for name in others:
             await send(name=name)
@@ -386,14 +391,14 @@ async def retry(
 
 
 async def _failed_nodes(client: Client) -> tuple[str, ...]:
-    """Return the nodes whose step has failed or was interrupted.
+    """Return the names of the nodes whose upgrade step has failed or was interrupted.
 
     Raises:
-        RefusedError: there are none.
+        RefusedError: There is no such node.
     """
     rollout = (await client.upgrade()).rollout
     members = rollout.members if rollout is not None else ()
-    failed = tuple(one.name for one in members if one.step_state in ("failed", "unknown"))
+    failed = tuple(member.name for member in members if member.step_state in ("failed", "unknown"))
     if not failed:
         raise RefusedError(
             "no step has failed on any node",
@@ -455,7 +460,7 @@ async def abort(
 async def _wait_for(
     goal: Goal, target: Target, client: Client, upgrade: Upgrade, timeout: timedelta | None
 ) -> int:
-    """Report progress until the goal is met or missed, and return the exit code."""
+    """Print a rollout's progress until it meets or misses the goal; return the exit code."""
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
     try:
         async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
@@ -469,7 +474,8 @@ async def _wait_for(
                 try:
                     latest = connect(target)
                     upgrade = await latest.upgrade()
-                except (NotFoundError, UnavailableError) as error:  # it may have its turn
+                # The answering node may be restarting for its own upgrade.
+                except (NotFoundError, UnavailableError) as error:
                     outage.report(error)
                     continue
                 outage.end()
@@ -490,7 +496,7 @@ async def _wait_for(
 async def _goal_of_repeated(
     client: Client, rule: str, version: str, left_out: Collection[str], *, prepare_only: bool
 ) -> tuple[Goal, Upgrade] | None:
-    """Return the rollout that a refused command repeats; None if it asks for something else."""
+    """Return the goal and state of the rollout that a refused command only repeats, or None."""
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
         return None
     upgrade = await client.upgrade()
@@ -518,8 +524,8 @@ async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
 
 
 def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
-    """Print the nodes; what a blocker below tells has no room in the last column."""
-    told = {one.subject: one.evidence for one in upgrade.blockers if one.subject}
+    """Print a table of a rollout's nodes, shortening notes that a blocker below repeats."""
+    told = {blocker.subject: blocker.evidence for blocker in upgrade.blockers if blocker.subject}
 
     def note_on(member: RolloutMember) -> str:
         health = member.health
@@ -586,7 +592,7 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     yield "progress", rollout_progress.rollout_text(upgrade, rollout)
     if rollout.strategy is not None:
         yield "strategy", strategy_text(strategy_of(rollout.strategy), len(rollout.failed))
-    told = " ".join(plain(one.evidence) for one in upgrade.blockers)
+    told = " ".join(plain(blocker.evidence) for blocker in upgrade.blockers)
     once = partial(rollout_progress.without_errors, rollout=rollout, told=told, where="below")
     if rollout.pause is not None:
         yield "paused", once(hold_text(rollout.pause, now_ms))

@@ -1,4 +1,4 @@
-"""Output of programs and steps: `upgrade logs`."""
+"""The command `upgrade logs`, which shows the output of a node's program and upgrade steps."""
 
 from __future__ import annotations
 
@@ -72,26 +72,26 @@ async def _print_new_lines(name: str, target: Target, client: Client | None, las
 
 
 async def _client_of(name: str, target: Target) -> Client:
-    """Find a node: on this machine, or at the address that the cluster knows.
+    """Return a client for the named node, found on this machine or by its member address.
 
     Raises:
-        NotFoundError: there is no such member, or it serves no HTTP.
+        NotFoundError: There is no such member, or it serves no HTTP.
     """
     chosen = choose(target)
     for running in find():
         if running.name == name and running.cluster == (chosen.cluster or running.cluster):
             return choose(replace(target, server=running.url)).client
     members = (await chosen.client.members()).members
-    found = next((member for member in members if member.name == name), None)
-    if found is None or not found.address:
+    named = next((member for member in members if member.name == name), None)
+    if named is None or not named.address:
         known = ", ".join(plain(member.name) for member in members if member.address)
-        what = "is not a member" if found is None else "has no HTTP address"
+        what = "is not a member" if named is None else "has no HTTP address"
         raise NotFoundError(f"{name} {what}", hint=f"nodes that can be asked: {known or 'none'}")
-    return choose(replace(target, server=found.address)).client
+    return choose(replace(target, server=named.address)).client
 
 
 def _print(output: Output, *, as_json: bool) -> int:
-    """Print lines; return the id of the last one, 0 if there is none."""
+    """Print a node's output lines; return the id of the last line, or 0 if there is none."""
     for line in output.lines:
         print(msgspec.json.encode(line).decode() if as_json else _text(line), flush=True)
     return output.lines[-1].id if output.lines else 0

@@ -32,7 +32,7 @@ from peerupgrade.errors import ExitCode
 from peerupgrade.wording.sentences import counted
 
 _AFTER = {"all": "once all earlier nodes are back", "resume": "after upgrade resume"}
-_FIRST_NODES = 20  # that a long plan shows
+_FIRST_NODES = 20  # how many nodes a long plan shows
 
 _Sample = Annotated[
     int,
@@ -90,7 +90,7 @@ def _print_plan(plan: UpgradePlan) -> None:
 
 
 def _print_order(plan: UpgradePlan) -> None:
-    """Print the nodes by batch, with start and condition at the first node of each."""
+    """Print a table of the nodes in upgrade order, with each batch's start at its first node."""
     notes, starts, batch_of = dict[str, str](), dict[str, str](), dict[str, int]()
     for number, batch in enumerate(plan.batches, 1):
         batch_of |= dict.fromkeys(batch.nodes, number)
@@ -182,7 +182,7 @@ def _start_text(plan: UpgradePlan) -> str:
 
 
 def _duration_text(plan: UpgradePlan) -> str:
-    """Describe the estimated duration; without an earlier rollout, only waiting times are known."""
+    """Describe a rollout's estimated duration; without an earlier one, only its waits are known."""
     canary = plan.strategy is not None and strategy_of(plan.strategy).canary
     resumed = ", plus the time until an operator resumes it" if canary else ""
     if plan.turn_s is None:
@@ -206,16 +206,24 @@ def _notes(node: PlannedNode) -> Iterator[str]:
 
 
 def _print_conversions(collections: Sequence[PlannedConversion]) -> None:
-    rehearsed = [one.rehearsal for one in collections if one.rehearsal is not None]
+    rehearsed = [
+        collection.rehearsal for collection in collections if collection.rehearsal is not None
+    ]
     if rehearsed:
         _print_rehearsals(rehearsed)
-    others = [one for one in collections if one.rehearsal is None]
+    others = [collection for collection in collections if collection.rehearsal is None]
     if others:
         print_table(
             ("COLLECTION", "TO", "RECORDS", "CONVERT", "TIME"),
             (
-                (one.name, one.format, one.records, one.to_convert, span(one.estimated_s))
-                for one in others
+                (
+                    collection.name,
+                    collection.format,
+                    collection.records,
+                    collection.to_convert,
+                    span(collection.estimated_s),
+                )
+                for collection in others
             ),
         )
 
@@ -251,32 +259,35 @@ def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
         ("COLLECTION", "TO", "RECORDS", "CONVERT", "SAMPLE", "FAILED", "BACK", "BYTES", "TIME"),
         (
             (
-                one.name,
-                one.format,
-                one.records,
-                one.to_convert,
-                one.sampled,
-                one.failed,
-                yes_no(one.reversible),
-                _sizes(one),
-                span(one.estimated_s),
+                collection.name,
+                collection.format,
+                collection.records,
+                collection.to_convert,
+                collection.sampled,
+                collection.failed,
+                yes_no(collection.reversible),
+                _sizes(collection),
+                span(collection.estimated_s),
             )
-            for one in collections
+            for collection in collections
         ),
     )
-    for one in collections:
-        if one.unkept:
-            fields = ", ".join(map(plain, one.unkept))
+    for collection in collections:
+        if collection.unkept:
+            fields = ", ".join(map(plain, collection.unkept))
             lost = f"lost when a node with the older format writes the record: {fields}"
-            print_item(plain(one.name), (lost,))
-        for failure in one.failures:
-            record = f"{plain(one.name)}/{plain(failure.key)}"
+            print_item(plain(collection.name), (lost,))
+        for failure in collection.failures:
+            record = f"{plain(collection.name)}/{plain(failure.key)}"
             print_item(f"{record}, in format {plain(failure.format)}", (plain(failure.error),))
 
 
-def _sizes(one: CollectionRehearsal) -> str:
+def _sizes(rehearsal: CollectionRehearsal) -> str:
     """Describe the average size of a record, before and after the conversion."""
-    if not one.converted or one.before_bytes is None or one.after_bytes is None:
+    if not rehearsal.converted or rehearsal.before_bytes is None or rehearsal.after_bytes is None:
         return "-"
-    before, after = one.before_bytes / one.converted, one.after_bytes / one.converted
+    before, after = (
+        rehearsal.before_bytes / rehearsal.converted,
+        rehearsal.after_bytes / rehearsal.converted,
+    )
     return f"{before:.0f} -> {after:.0f}"

@@ -1,4 +1,4 @@
-"""The latest rollout over time: `upgrade timeline`."""
+"""The command `upgrade timeline`, which shows the latest rollout over time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from peerupgrade.cli.terminal.pictures import PictureFile, save_picture
 from peerupgrade.cli.terminal.values import plain, span
 
 _NAME_CHARS_MAX = 20
-# A letter for each kind of part, its style and its meaning.
+# The letter and the style for each kind of bar in the timeline.
 _LETTERS = {
     "drain": ("d", "cyan"),
     "install": ("i", "blue"),
@@ -65,10 +65,13 @@ def _show(response: Timeline) -> None:
 
 
 def _cells(response: Timeline, node: TimelineNode, width: int) -> list[tuple[str, str]]:
-    """Return one letter for each moment; every part has at least one."""
+    """Return a node's row of the timeline as `width` pairs of a letter and a style.
+
+    Every step gets at least one cell, however short it was.
+    """
     scale = width / max(response.duration_s or 0.0, 0.001)
     cells = [(" ", "")] * width
-    shown = [(one, (".", "dim")) for one in response.pauses]
+    shown = [(pause, (".", "dim")) for pause in response.pauses]
     shown += [(part, _LETTERS[part_kind(part)]) for part in node.parts]
     for part, cell in shown:
         begin = min(width - 1, int(part.from_s * scale))

@@ -1,4 +1,4 @@
-"""The cluster as it changes: `ui`, `watch`."""
+"""Commands that follow the cluster as it changes: `ui`, `watch`."""
 
 from __future__ import annotations
 

@@ -58,9 +58,11 @@ async def members(*, target: Target = DEFAULT) -> None:
         rows = ((member.name, *_reachability(member)) for member in response.members)
         print_table(("NAME", *_GOSSIP_HEADINGS), rows)
         print()
-    for one in response.excluded:
-        ago = age(one.at_ms, now_ms)
-        print(f"{plain(one.name)} was excluded {ago} ago by {plain(one.by)}: {plain(one.reason)}")
+    for gone in response.excluded:
+        ago = age(gone.at_ms, now_ms)
+        print(
+            f"{plain(gone.name)} was excluded {ago} ago by {plain(gone.by)}: {plain(gone.reason)}"
+        )
     for slot in response.slots:
         since = age(slot.at_ms, now_ms)
         owner = "the rollout" if rollout_of(slot.by) else plain(slot.by)  # its id is no version
@@ -115,7 +117,7 @@ async def topology(*, target: Target = DEFAULT) -> None:
 
 
 def _reachability(node: Reachability) -> tuple[object, ...]:
-    """Make the cells under `_GOSSIP_HEADINGS`."""
+    """Return a node's table cells for gossip state, last contact, round trip and address."""
     return (
         node.gossip_state,
         None if node.last_contact_s is None else span(node.last_contact_s),

@@ -1,4 +1,4 @@
-"""The cluster: `status`, `top`, `why`, `history`, `raises`."""
+"""Commands that show the cluster: `status`, `top`, `why`, `history`, `raises`."""
 
 from __future__ import annotations
 
@@ -154,14 +154,14 @@ async def raises(*, picture: PictureFile = None, target: Target = DEFAULT) -> No
         ("TIME", "TO", "NODES", "FLOOR", "RAISED", "SETTLED", "LAST"),
         (
             (
-                moment(one.at),
-                plain(one.version),
-                one.nodes,
-                *map(_milliseconds, (max(one.acknowledged_ms, default=0.0), one.raised_ms)),
-                _milliseconds(one.settled_ms),
-                plain(one.slowest[0].name if one.slowest else ""),
+                moment(timings.at),
+                plain(timings.version),
+                timings.nodes,
+                *map(_milliseconds, (max(timings.acknowledged_ms, default=0.0), timings.raised_ms)),
+                _milliseconds(timings.settled_ms),
+                plain(timings.slowest[0].name if timings.slowest else ""),
             )
-            for one in response.raises
+            for timings in response.raises
         ),
     )
 
@@ -207,8 +207,8 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     yield "members", _members_text(cluster)
     if cluster.degraded:
         named, more = cluster.degraded[:_DEGRADED_MAX], len(cluster.degraded) - _DEGRADED_MAX
-        found = "; ".join(f"{plain(one.name)} {state_text(one, now_ms)}" for one in named)
-        yield "degraded", f"{found}; and {more} more" if more > 0 else found
+        states = "; ".join(f"{plain(member.name)} {state_text(member, now_ms)}" for member in named)
+        yield "degraded", f"{states}; and {more} more" if more > 0 else states
     count = cluster.blocker_count
     yield "blockers", "none" if count == 0 else f"{plain(count)}, see: peerupgrade why"
 
@@ -234,14 +234,14 @@ def _upgrade_lines(cluster: Cluster, now_ms: int | None) -> Iterator[tuple[str, 
 
 
 def _migration_text(migration: StepProgress) -> str:
-    """Describe the progress of one migration."""
+    """Describe the progress of a migration or another hook, for `peerupgrade status`."""
     bar = descriptions.progress_bar(migration.progress)
-    parts = [f"{plain(migration.version)} {plain(migration.name)}: {bar}"]
+    phrases = [f"{plain(migration.version)} {plain(migration.name)}: {bar}"]
     if migration.failure:
-        parts.append(f"failed: {plain(migration.failure)}")
+        phrases.append(f"failed: {plain(migration.failure)}")
     elif migration.remaining_s is not None:
-        parts.append(f"about {span(migration.remaining_s)} left")
-    return ", ".join(parts)
+        phrases.append(f"about {span(migration.remaining_s)} left")
+    return ", ".join(phrases)
 
 
 def _members_text(cluster: Cluster) -> str:

@@ -42,7 +42,10 @@ Line = list[Segment]
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """What a node answered. `at_s`: monotonic clock of this machine."""
+    """The responses from which `peerupgrade top` draws its screen.
+
+    `at_s` is the time at which they arrived, on this machine's monotonic clock.
+    """
 
     cluster_name: str
     cluster: Cluster
@@ -53,10 +56,10 @@ class Answers:
 
 
 async def show_live_screen(target: Target) -> int:
-    """Show the screen until interrupted.
+    """Show the screen of `peerupgrade top`, and refresh it until interrupted.
 
     Raises:
-        PeerUpgradeError: the first question cannot be answered.
+        PeerUpgradeError: The first request to a node fails.
     """
     screen = TopScreen(await _ask(target))
     console = Console(highlight=False, markup=False)
@@ -66,7 +69,8 @@ async def show_live_screen(target: Target) -> int:
                 await asyncio.sleep(_INTERVAL_S)
                 try:
                     screen.answers, screen.problem = await _ask(target), ""
-                except (NotFoundError, UnavailableError) as error:  # it may be upgraded now
+                # The node may be restarting for its own upgrade.
+                except (NotFoundError, UnavailableError) as error:
                     screen.problem = str(error)
         except asyncio.CancelledError:  # Ctrl-C
             return ExitCode.OK
@@ -86,18 +90,22 @@ async def _ask(target: Target) -> Answers:
 
 
 class TopScreen:
-    """Draws the latest answers. `problem`: why there are no newer ones."""
+    """The screen of `peerupgrade top`. `problem` is the error of the last failed refresh."""
 
     def __init__(self, answers: Answers) -> None:
         self.answers = answers
         self.problem = ""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        """Draw as many lines as the terminal has."""
+        """Render the screen for rich, cutting members and blockers to the terminal's height."""
         width = options.update(height=None)
 
-        def lines(*parts: RenderableType) -> list[Line]:
-            return [line for part in parts for line in console.render_lines(part, width, pad=False)]
+        def lines(*renderables: RenderableType) -> list[Line]:
+            return [
+                line
+                for part in renderables
+                for line in console.render_lines(part, width, pad=False)
+            ]
 
         answers = self.answers
         top = lines(*self._head(), *_cluster_lines(answers.cluster), *_rollout_lines(answers))
@@ -135,7 +143,10 @@ class TopScreen:
 
 
 def _cut(lines: list[Line], count: int, more: list[Line]) -> list[Line]:
-    """Return at most `count` lines: the first one in any case, then `more` if some are left out."""
+    """Cut lines to at most `count`, ending with the notice `more` if some are left out.
+
+    The first line takes precedence over the notice.
+    """
     if len(lines) <= count:
         return lines
     return [*lines[: max(1, count - len(more))], *more][: max(0, count)]
@@ -159,9 +170,9 @@ def _cluster_lines(cluster: Cluster) -> Iterator[Text]:
     )
     if cluster.hold is not None:
         yield _pair("held", descriptions.hold_text(cluster.hold, cluster.now_ms), _BUSY)
-    for one in cluster.collections or ():
-        if one.to_convert or one.parked:
-            yield _pair(f"data {plain(one.name)}", descriptions.progress_text(one))
+    for collection in cluster.collections or ():
+        if collection.to_convert or collection.parked:
+            yield _pair(f"data {plain(collection.name)}", descriptions.progress_text(collection))
 
 
 def _rollout_lines(answers: Answers) -> Iterator[Text]:
@@ -184,11 +195,14 @@ def _pair(name: str, value: str, style: str = "") -> Text:
 
 
 def _blockers(why: Why) -> Iterator[RenderableType]:
-    for one in shown_concerns(why.blockers or ()):
+    for concern in shown_concerns(why.blockers or ()):
         yield Text(
-            descriptions.concern_title(one, why.now_ms), style=_BAD if one.urgent else "bold"
+            descriptions.concern_title(concern, why.now_ms),
+            style=_BAD if concern.urgent else "bold",
         )
-        yield from (Padding(Text(line), (0, 0, 0, 4)) for line in descriptions.concern_lines(one))
+        yield from (
+            Padding(Text(line), (0, 0, 0, 4)) for line in descriptions.concern_lines(concern)
+        )
 
 
 # --- members --------------------------------------------------------------------------------------
@@ -208,12 +222,12 @@ class _Row:
 
 def _rows(answers: Answers) -> list[_Row]:
     rollout, now_ms = answers.upgrade.rollout, answers.members.now_ms
-    parts = {part.name: part for part in rollout.members} if rollout is not None else {}
+    in_rollout = {part.name: part for part in rollout.members} if rollout is not None else {}
     urgent = {
         name
-        for one in shown_concerns(answers.why.blockers or ())
-        if one.urgent
-        for name in one.subjects
+        for concern in shown_concerns(answers.why.blockers or ())
+        if concern.urgent
+        for name in concern.subjects
     }
 
     def style(member: Member) -> str:
@@ -225,7 +239,7 @@ def _rows(answers: Answers) -> list[_Row]:
         _Row(
             member,
             Text(state_text(member, now_ms), style=style(member)),
-            _progress(parts.get(member.name), now_ms),
+            _progress(in_rollout.get(member.name), now_ms),
         )
         for member in answers.members.members
     ]
@@ -241,7 +255,7 @@ def _progress(part: RolloutMember | None, now_ms: int | None) -> Text:
 
 
 def _table(rows: Sequence[_Row], count: int) -> Table:
-    """Make a table of at most `count` rows; members that serve are left out first."""
+    """Build the table of members with at most `count` rows, omitting serving members first."""
     shown: Iterable[_Row] = rows
     left = len(rows) - count
     if left > 0:

@@ -1,4 +1,4 @@
-"""Questions whose answer is an exit code: `can-deploy`, `doctor`."""
+"""Commands that answer a question with their exit code: `can-deploy`, `doctor`."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def man() -> int:
 
 
 def page() -> str:
-    """Write the page in the format of man(7)."""
+    """Return the manual page of peerupgrade, in the format of man(7)."""
     panels = _Panels(_app())
     lines = [
         f'.TH PEERUPGRADE 1 "" "peerupgrade {version("peerupgrade")}" "User Commands"',
@@ -57,11 +57,11 @@ def page() -> str:
     shared: dict[str, HelpPanel] = {}
     for title, commands in GROUPS.items():
         lines.append(f".SH {title.upper()} COMMANDS")
-        for one in commands:
-            found = panels.of(one)
-            shared = {name: found[name] for name in _SHARED if name in found} | shared
-            own = [panel for name, panel in found.items() if name not in _SHARED]
-            lines += _command(one, own)
+        for listed in commands:
+            by_title = panels.of(listed)
+            shared = {name: by_title[name] for name in _SHARED if name in by_title} | shared
+            own = [panel for name, panel in by_title.items() if name not in _SHARED]
+            lines += _command(listed, own)
     lines.append(".SH OPTIONS OF COMMANDS THAT ASK A NODE")
     for panel in shared.values():
         lines += _options(panel.entries)
@@ -84,7 +84,7 @@ class _Panels:
         self._found[_plain(panel.title)] = panel
 
     def of(self, command: Command) -> dict[str, HelpPanel]:
-        """Return the groups of a command by title."""
+        """Return the groups of options in a command's `--help`, by title."""
         self._found = {}
         self._app.help_print(command.words.split(), console=Console(file=io.StringIO()))
         return self._found
@@ -116,7 +116,7 @@ def _options(entries: Iterable[HelpEntry]) -> Iterator[str]:
 
 
 def _plain(text: Any) -> str:
-    """Return what cyclopts shows, as one line."""
+    """Render a piece of help text from cyclopts as one plain line."""
     console = Console(file=io.StringIO(), width=10_000, highlight=False, markup=False)
     with console.capture() as captured:
         console.print(text or "")
@@ -124,6 +124,6 @@ def _plain(text: Any) -> str:
 
 
 def _escape(text: str) -> str:
-    """Protect characters that have a meaning for man."""
+    """Escape the characters that have a special meaning in the source of a manual page."""
     text = text.replace("\\", "\\e").replace("-", "\\-")
     return re.sub(r"^([.'])", r"\\&\1", text, flags=re.MULTILINE)

@@ -32,16 +32,16 @@ def schema_of(words: str) -> dict[str, object]:
     """Return the JSON schema of the output of a command.
 
     Raises:
-        NotFoundError: it prints no JSON.
+        NotFoundError: There is no such command, or it prints no JSON.
     """
-    commands = {one.words: one for group in GROUPS.values() for one in group}
-    known = {name: one for name, one in commands.items() if one.responds or one.prints}
+    commands = {listed.words: listed for group in GROUPS.values() for listed in group}
+    known = {name: listed for name, listed in commands.items() if listed.responds or listed.prints}
     if words not in known:
         raise NotFoundError(
             f"there is no schema for {words!r}", hint=f"available: {', '.join(sorted(known))}"
         )
-    found = msgspec.json.schema(_type_of(known[words]))
-    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **found}
+    json_schema = msgspec.json.schema(_type_of(known[words]))
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **json_schema}
 
 
 def _type_of(command: Command) -> Any:

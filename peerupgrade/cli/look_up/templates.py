@@ -1,4 +1,4 @@
-"""Files to start from: `settings`, `template`."""
+"""Commands that print template files: `settings`, `template`."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def settings() -> None:
         peerupgrade settings > peerupgrade.toml
     """
     print("# Settings of `peerupgrade node`. Remove the # before a setting to change it.")
-    for group, found in groupby(DECLARED.values(), lambda declared: declared.group):
+    for group, of_group in groupby(DECLARED.values(), lambda declared: declared.group):
         print(f"\n\n## {group}")
-        for declared in found:
+        for declared in of_group:
             values = expected(declared.kind)
             words = declared.description
             if values != "text":
@@ -58,9 +58,11 @@ def template(
         peerupgrade template kubernetes.yaml > myapp.yaml
         peerupgrade template chart.tgz > chart.tgz
     """
-    found = {one.name: one for one in (files("peerupgrade") / "deploy").iterdir() if one.is_file()}
+    templates = {
+        file.name: file for file in (files("peerupgrade") / "deploy").iterdir() if file.is_file()
+    }
     if not name:
-        print("\n".join(sorted({*found, _CHART})))
+        print("\n".join(sorted({*templates, _CHART})))
     elif name == _CHART:
         if sys.stdout.isatty():
             raise ConfigError(
@@ -68,17 +70,17 @@ def template(
                 hint=f"write it to a file: peerupgrade template {name} > {name}",
             )
         sys.stdout.buffer.write(_pack_chart())
-    elif name in found:
-        print(found[name].read_text("utf-8"), end="")
+    elif name in templates:
+        print(templates[name].read_text("utf-8"), end="")
     else:
         raise NotFoundError(
             f"there is no template {name!r}",
-            hint=f"available: {', '.join(sorted({*found, _CHART}))}",
+            hint=f"available: {', '.join(sorted({*templates, _CHART}))}",
         )
 
 
 def _pack_chart() -> bytes:
-    """Pack the Helm chart; the same chart gives the same bytes."""
+    """Pack the Helm chart as a reproducible .tgz: the same chart gives the same bytes."""
     packed = io.BytesIO()
     with (
         as_file(files("peerupgrade") / "deploy" / "chart") as chart,

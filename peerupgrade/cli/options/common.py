@@ -14,14 +14,14 @@ By: TypeAlias = Annotated[
     str | None, Parameter(help="Operator to record.", show_default="USER@HOST")
 ]
 
-# Given with what lasts until an operator ends it, and with everything else.
+# `Reason` is for orders that last until an operator ends them, `NotedReason` for all others.
 Reason: TypeAlias = Annotated[
     str, Parameter(help="Reason, shown by `status` and `why`.", show_default=False)
 ]
 NotedReason: TypeAlias = Annotated[
     str, Parameter(help="Reason, recorded in the history.", show_default=False)
 ]
-NO_REASON = "no reason given"  # in an emergency; nodes refuse an empty one
+NO_REASON = "no reason given"  # the default in an emergency, because nodes refuse an empty reason
 
 
 def flag(text: str, **more: Any) -> Parameter:
@@ -41,7 +41,7 @@ Processes: TypeAlias = Annotated[
 
 
 def author(by: str | None) -> str:
-    """Return the given author, or the user and machine."""
+    """Return the operator to record for a change: the value of `--by`, or else USER@HOST."""
     if by is not None:
         return by
     try:

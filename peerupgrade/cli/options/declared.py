@@ -16,15 +16,16 @@ Option: TypeAlias = tuple[Declaration, Any, tuple[Parameter, ...]]
 
 
 def make_options(module: str, options: Iterable[Option], *, shows_defaults: bool = True) -> type:
-    """Make a dataclass of options that are None unless they are given.
+    """Build a dataclass of command-line options from settings; each is None unless given.
 
     Args:
-        module: name of the module that assigns the dataclass.
-        options: its fields.
-        shows_defaults: False if an option that is not given keeps its value.
+        module: The name of the module that uses the dataclass.
+        options: The declarations, each of which becomes a field.
+        shows_defaults: Whether the help shows defaults. Pass False if an option that is not given
+            keeps its current value.
     """
     groups = dict[str, Group]()
-    found = []
+    fields = []
     for declared, kind, more in options:
         title = declared.group
         option = Parameter(
@@ -34,7 +35,7 @@ def make_options(module: str, options: Iterable[Option], *, shows_defaults: bool
             negative_iterable="",
             alias=option_aliases(declared.name),
         )
-        found.append((declared.name, Annotated[kind | None, option, *more], field(default=None)))
-    made = make_dataclass("Options", found, kw_only=True, frozen=True)
+        fields.append((declared.name, Annotated[kind | None, option, *more], field(default=None)))
+    made = make_dataclass("Options", fields, kw_only=True, frozen=True)
     made.__module__ = module  # cyclopts resolves the types there
     return made

@@ -32,17 +32,19 @@ def to_duration(_: Any, tokens: Sequence[Token]) -> timedelta:
     """Convert a duration such as `1h30m`; a plain number means seconds.
 
     Raises:
-        ConfigError: it is not a duration.
+        ConfigError: The text is not a duration.
     """
     (token,) = tokens
     text = token.value.strip()
     sign, text = -1 if text.startswith("-") else 1, text[text.startswith(("-", "+")) :]
     with suppress(ValueError, OverflowError):
         if re.fullmatch(f"({_PART})+", text):
-            parts = re.findall(_PART, text)
-            if any(unit == "M" for _, unit in parts):
+            terms = re.findall(_PART, text)
+            if any(unit == "M" for _, unit in terms):
                 print_message(f"{token.keyword} {text}: M is a month of 30 days, m is a minute")
-            return sign * timedelta(seconds=sum(float(one) * _UNITS_S[unit] for one, unit in parts))
+            return sign * timedelta(
+                seconds=sum(float(amount) * _UNITS_S[unit] for amount, unit in terms)
+            )
         return sign * timedelta(seconds=float(text))
     raise ConfigError(
         f"{token.keyword} is {token.value!r}", hint="give seconds, or for example 30s or 1h30m"

@@ -1,4 +1,4 @@
-"""Strategy of a rollout, from options and a TOML file."""
+"""Reads the strategy of a rollout from command-line options and a TOML file."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ NewVersion: TypeAlias = Annotated[str, Parameter(help="Version to install on eve
 
 
 def option_name(declared: Declaration) -> str:
-    """Return the option: `soak_s` becomes --soak, and `windows` a repeatable --window."""
+    """Return a rollout setting's command-line name, such as --soak for `soak_s`.
+
+    The list `windows` becomes the repeatable option --window.
+    """
     name = declared.name.removesuffix("_s" if declared.plain is float else "")
     return f"--{'window' if name == 'windows' else name.replace('_', '-')}"
 
@@ -44,7 +47,7 @@ _NO_CHANGES: Any = Changes()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class ChosenStrategy:
-    """Strategy on the command line: a file, and options that override it."""
+    """A rollout's strategy as given on the command line: a file, and options that override it."""
 
     strategy: Annotated[
         Path | None,
@@ -56,33 +59,33 @@ class ChosenStrategy:
     options: Annotated[Options, Parameter(name="*")] = _NOT_GIVEN  # type: ignore[valid-type]
 
     def given(self) -> dict[str, Any]:
-        """Convert the strategy to the form of the HTTP API.
+        """Return the rollout options from the file and the command line, for the HTTP API.
 
         Raises:
-            ConfigError: the file cannot be used, or an option has a wrong value.
+            ConfigError: The file cannot be used, or an option has an invalid value.
         """
-        found = {} if self.strategy is None else _from_file(self.strategy)
+        values = {} if self.strategy is None else _from_file(self.strategy)
         for name in OPTIONS:
             value = getattr(self.options, name)
             if value is not None:
-                found[name] = value.total_seconds() if isinstance(value, timedelta) else value
-        if isinstance(found.get("not_before"), str):
-            found["not_before"] = with_offset(found["not_before"])
-        found = portable_options(found)
-        warn_of_zones(*found.get("windows", ()), found.get("not_before", ""))
-        return found
+                values[name] = value.total_seconds() if isinstance(value, timedelta) else value
+        if isinstance(values.get("not_before"), str):
+            values["not_before"] = with_offset(values["not_before"])
+        values = portable_options(values)
+        warn_of_zones(*values.get("windows", ()), values.get("not_before", ""))
+        return values
 
 
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class ChangedStrategy(ChosenStrategy):
-    """The same for a rollout that has a strategy already."""
+    """The strategy options of `upgrade change`, where an omitted option keeps its value."""
 
     options: Annotated[Changes, Parameter(name="*")] = _NO_CHANGES  # type: ignore[valid-type]
 
 
 def warn_of_zones(*times: str) -> None:
-    """Print hints about time zones that may not be the ones meant."""
+    """Print a hint for each time specification whose time zone may not be the intended one."""
     for hint in dict.fromkeys(map(zone_hint, times)):
         if hint:
             print_message(hint)
@@ -93,11 +96,11 @@ UNCHANGED = ChangedStrategy()
 
 
 def _from_file(path: Path) -> dict[str, Any]:
-    found = read_toml(path, OPTIONS)
-    if not found:
+    values = read_toml(path, OPTIONS)
+    if not values:
         print_message(f"warning: the strategy {path} is empty, so it sets no option")
     try:
-        parse_options(found)
+        parse_options(values)
     except ConfigError as error:
         raise ConfigError(f"{path}: {error.args[0]}", hint=error.hint) from None
-    return found
+    return values

@@ -1,4 +1,4 @@
-"""Chooses the node that a command asks, by options that these commands share.
+"""Chooses the node to which a command sends its requests, from options that commands share.
 
 Annotations are not postponed here, because cyclopts would resolve them in the module of a subclass.
 """
@@ -48,7 +48,7 @@ Output: TypeAlias = Annotated[
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AskedNode:
-    """Options that choose a node."""
+    """The command-line options that choose the node to which a command sends its requests."""
 
     server: Annotated[
         str,
@@ -80,24 +80,24 @@ class AskedNode:
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target(AskedNode):
-    """Options of all commands that print what a node responds."""
+    """The options that choose the node to ask and the output format, shared by most commands."""
 
     output: Output = "table"
     json: Annotated[bool, flag("Same as --output json.", group=_OUTPUT)] = False
 
     @property
     def as_json(self) -> bool:
-        """True if a program reads the output."""
+        """True if the user asked for JSON output."""
         return self.json or self.output == "json"
 
     def printed_json(self, client: Client) -> bool:
-        """Print the latest response as the node sent it, if a program reads the output."""
+        """If the user asked for JSON, print the client's latest response and return True."""
         if self.as_json:
             print(msgspec.json.format(client.received, indent=2).decode())
         return self.as_json
 
     def print_outcome(self, client: Client, message: str) -> None:
-        """End a command that changes something: with a message, or the latest response as JSON."""
+        """Print the result of a change: a message, or the latest response if JSON was asked for."""
         if not self.printed_json(client):
             print_message(message)
 
@@ -106,32 +106,32 @@ DEFAULT = Target()
 
 
 async def next_poll() -> None:
-    """Wait before asking again."""
+    """Sleep for the interval between two requests of a command that polls a node."""
     await asyncio.sleep(_POLL_S)
 
 
 @dataclass(frozen=True, slots=True)
 class ChosenNode:
-    """Node to ask. `cluster`: its cluster; empty if unknown."""
+    """A client for the node that a command asks, and its cluster's name, or "" if unknown."""
 
     client: Client
     cluster: str = ""
 
 
 def connect(target: AskedNode) -> Client:
-    """Make a client for the chosen node; see `choose`."""
+    """Return a client for the node that the options choose, by default one on this machine."""
     return choose(target).client
 
 
 def choose(target: AskedNode) -> ChosenNode:
-    """Choose the node to ask, and find its token.
+    """Choose the node that a command asks, and return a client with that node's token.
 
     The token is never an option, which every user of the machine could see.
 
     Raises:
-        UnavailableError: no node of this user runs on this machine.
-        NotFoundError: no running node matches.
-        ConfigError: nodes of several clusters match.
+        UnavailableError: No node of this user runs on this machine.
+        NotFoundError: No running node matches.
+        ConfigError: Nodes of several clusters match, or the options contradict each other.
     """
     if target.store:
         if target.server or target.node:
@@ -154,7 +154,10 @@ def choose(target: AskedNode) -> ChosenNode:
 
 @cache
 def visit(store: str, cluster: str) -> "Visitor":
-    """Start the node of this process that answers for a store; it ends with the process."""
+    """Start a helper in this process that answers from the store in place of a node (`--store`).
+
+    There is one for each store and cluster, and it ends with the process.
+    """
     from peerupgrade.runtime.visitor import Visitor  # other commands need not load the runtime
 
     # The command reports a store that fails, so the warnings of the connections would repeat it.
@@ -174,7 +177,7 @@ def _client(running: Running, token: str = "") -> Client:
 
 
 def _match(running: list[Running], target: AskedNode) -> Running:
-    """Choose any matching node, because each can answer for its cluster."""
+    """Return a running node that matches the options; any can answer for its cluster."""
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
@@ -182,17 +185,17 @@ def _match(running: list[Running], target: AskedNode) -> Running:
             f" {_SESSION_HINT}",
         )
     matching = [
-        one
-        for one in running
-        if target.cluster in ("", one.cluster) and target.node in ("", one.name)
+        node
+        for node in running
+        if target.cluster in ("", node.cluster) and target.node in ("", node.name)
     ]
     if not matching:
-        found = ", ".join(f"{one.name} of {one.cluster}" for one in running)
+        names = ", ".join(f"{node.name} of {node.cluster}" for node in running)
         raise NotFoundError(
             f"no such node runs on this machine: none is in {directory_of_nodes()}",
-            hint=f"running here: {found}. {_SESSION_HINT}",
+            hint=f"running here: {names}. {_SESSION_HINT}",
         )
-    clusters = sort_naturally({one.cluster for one in matching})
+    clusters = sort_naturally({node.cluster for node in matching})
     if len(clusters) > 1:
         raise ConfigError(
             f"nodes of several clusters run here: {', '.join(clusters)}",

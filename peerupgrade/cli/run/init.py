@@ -117,13 +117,17 @@ def _toml(values: dict[str, Any]) -> str:
 
 
 def _toml_text(text: str) -> str:
-    """Quote a text for TOML. JSON would not do: it escapes an emoji as two halves."""
+    """Quote a string for TOML; JSON quoting would escape an emoji as an invalid surrogate pair."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return '"' + "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped) + '"'
 
 
 def _user(*, runs_program: bool) -> str:
-    """Choose the user of the agent: only root may restart another unit."""
+    """Choose the user that the agent's systemd unit runs as.
+
+    When run as root, this is the user `peerupgrade` if that exists and the agent runs the program
+    itself. Otherwise it is the current user, because only root may restart another unit.
+    """
     if os.geteuid() == 0 and runs_program:
         with suppress(KeyError):
             return pwd.getpwnam(_SERVICE_USER).pw_name
@@ -133,20 +137,20 @@ def _user(*, runs_program: bool) -> str:
 def _programs(*commands: str) -> Iterator[Path]:
     for text in filter(None, commands):
         with suppress(ConfigError):  # the agent says what is wrong with it
-            found = shutil.which(split_command("init", text)[0])
-            if found is not None:
-                yield Path(found).absolute()
+            program = shutil.which(split_command("init", text)[0])
+            if program is not None:
+                yield Path(program).absolute()
 
 
 def _command() -> list[str]:
-    """Return how this program is started, in which environment it may ever be."""
+    """Return the command that starts peerupgrade from the current Python environment."""
     python = Path(sys.executable)
     script = python.with_name("peerupgrade")
     return [str(script)] if script.exists() else [str(python), "-m", "peerupgrade"]
 
 
 def _unit(settings: Path, user: str, command: list[str], needed: list[Path]) -> str:
-    """The unit that ships with the package, for this program, file and user."""
+    """Return the systemd unit of the package, adapted to this command, settings file and user."""
     text = (files("peerupgrade") / "deploy" / "peerupgrade.service").read_text("utf-8")
     changes = {
         "/opt/peerupgrade/bin/peerupgrade": " ".join((_quoted(command[0]), *command[1:])),
@@ -154,7 +158,7 @@ def _unit(settings: Path, user: str, command: list[str], needed: list[Path]) -> 
         "User=peerupgrade": f"User={user}",
     }
     for (before, after), hidden in _HIDDEN.items():
-        if any(path.is_relative_to(one) for path in needed for one in hidden):
+        if any(path.is_relative_to(directory) for path in needed for directory in hidden):
             changes[before] = after
     for before, after in changes.items():
         text = text.replace(before, after)
@@ -162,7 +166,7 @@ def _unit(settings: Path, user: str, command: list[str], needed: list[Path]) -> 
 
 
 def _quoted(path: str) -> str:
-    """Quote a path in a unit, where % begins a variable."""
+    """Quote a path for a systemd unit file, where % begins a specifier."""
     text = path.replace("%", "%%")
     return f'"{text}"' if " " in text else text
 
@@ -173,11 +177,11 @@ def _service_problems(user: str, needed: list[Path]) -> Iterator[str]:
             yield f"systemd accepts no quotes and no backslashes in {path}"
     if user == getpass.getuser():
         return
-    found = pwd.getpwnam(user)
-    groups = os.getgrouplist(user, found.pw_gid)
-    for path in dict.fromkeys(parent for one in needed for parent in reversed(one.parents)):
+    account = pwd.getpwnam(user)
+    groups = os.getgrouplist(user, account.pw_gid)
+    for path in dict.fromkeys(parent for file in needed for parent in reversed(file.parents)):
         at = path.stat()
-        bits = stat.S_IXUSR if at.st_uid == found.pw_uid else stat.S_IXOTH
+        bits = stat.S_IXUSR if at.st_uid == account.pw_uid else stat.S_IXOTH
         if bits is stat.S_IXOTH and at.st_gid in groups:
             bits = stat.S_IXGRP
         if not at.st_mode & bits:
@@ -186,6 +190,6 @@ def _service_problems(user: str, needed: list[Path]) -> Iterator[str]:
 
 
 def _write(path: Path, text: str) -> None:
-    """Create a file that only this user can read: the URL of a store can have a password."""
+    """Create a file that only this user can read, as the store's URL may contain a password."""
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(text.encode(errors="surrogateescape"))  # a path in the unit may be any bytes

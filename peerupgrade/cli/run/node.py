@@ -1,4 +1,4 @@
-"""A node beside a program in any language: `node`."""
+"""The command `node`, which runs an agent beside a program in any language."""
 
 from __future__ import annotations
 
@@ -28,7 +28,12 @@ def _option(declared: Declaration) -> Option:
 
 # Secrets are never options, which every user of the machine can see.
 Options = make_options(
-    __name__, (_option(one) for one in DECLARED.values() if not one.secret and not one.is_table)
+    __name__,
+    (
+        _option(declared)
+        for declared in DECLARED.values()
+        if not declared.secret and not declared.is_table
+    ),
 )
 _NOT_GIVEN: Any = Options()
 

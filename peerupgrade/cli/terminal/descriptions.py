@@ -30,49 +30,52 @@ _ON_UNHEALTHY = {
 
 
 def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bool = False) -> None:
-    """Print blockers with their age, evidence and remedy; equal ones once."""
-    for one in find_concerns(blockers):
+    """Print why an upgrade waits, with age, evidence and remedy, merging equal blockers.
+
+    With `apart`, an empty line precedes each.
+    """
+    for concern in find_concerns(blockers):
         if apart:
             print()
-        print_item(concern_title(one, now_ms), concern_lines(one))
+        print_item(concern_title(concern, now_ms), concern_lines(concern))
 
 
 def concern_title(one: Concern, now_ms: int | None) -> str:
-    """Name what has happened, and say where and for how long."""
+    """Return the heading of a blocker: its code, the affected nodes, and its age."""
     since = f", for {age(one.since_ms, now_ms)}" if one.since_ms else ""
     names = f" {plain(join_names(one.subjects))}" if one.subjects else ""
     return f"{plain(one.code)}{names}{since}"
 
 
 def concern_lines(one: Concern) -> tuple[str, str]:
-    """Return the evidence and the remedy."""
+    """Return the two lines printed below a blocker: what was observed, and what to do."""
     return plain(one.evidence), f"-> {plain(one.remedy)}"
 
 
 def hold_text(hold: Hold, now_ms: int | None) -> str:
-    """Describe a hold or a pause."""
+    """Describe a hold or a pause: its reason, author and age, and when it ends."""
     until = f", until {moment(hold.until)}" if hold.until else ""
     return f"{plain(hold.reason)} ({plain(hold.by)}, for {age(hold.at_ms, now_ms)}{until})"
 
 
 def progress_text(one: CollectionProgress) -> str:
-    """Describe the conversion of one collection."""
-    parts = [f"{plain(one.records)} records"]
+    """Describe how far the records of one collection are converted to their new format."""
+    phrases = [f"{plain(one.records)} records"]
     if one.to_convert or one.parked:
-        parts.append(f"{progress_bar(one.progress)} in format {plain(one.format)}")
+        phrases.append(f"{progress_bar(one.progress)} in format {plain(one.format)}")
     else:
-        parts.append(f"all in format {plain(one.format)}")
+        phrases.append(f"all in format {plain(one.format)}")
     if one.remaining_s is not None:
-        parts.append(f"about {span(one.remaining_s)} left")
+        phrases.append(f"about {span(one.remaining_s)} left")
     if one.parked:
-        parts.append(f"{one.parked} parked")
+        phrases.append(f"{one.parked} parked")
     if one.skipped:
-        parts.append(f"{one.skipped} skipped")
-    return ", ".join(parts)
+        phrases.append(f"{one.skipped} skipped")
+    return ", ".join(phrases)
 
 
 def repartition_text(change: Repartition) -> str:
-    """Describe how far a change of the number of partitions is."""
+    """Describe the progress of moving the shared data to another number of partitions."""
     what = f"moving from {change.before} to {change.to} partitions"
     if not change.moving:
         return f"{what}: waiting until every node and every partition can take part"
@@ -91,7 +94,7 @@ def progress_bar(share: float | None) -> str:
 
 
 def strategy_text(strategy: Strategy, failed: int = 0) -> str:
-    """Describe the strategy of a rollout; `failed`: number of failed nodes."""
+    """Describe a rollout's strategy in words; `failed` nodes count against tolerated failures."""
     return ", ".join(_options(strategy, failed))
 
 

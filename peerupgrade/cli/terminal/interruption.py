@@ -20,7 +20,7 @@ def interruptions() -> Iterator[Callable[[], None]]:
     An exception raised directly by a signal could be lost in an import or a destructor.
 
     Yields:
-        Raises KeyboardInterrupt if a signal was received; call it regularly.
+        A function to call regularly. It raises KeyboardInterrupt if a signal was received.
     """
     received = False
 
@@ -41,10 +41,10 @@ def interruptions() -> Iterator[Callable[[], None]]:
 
 
 def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine. A signal cancels it once, so that it can clean up undisturbed.
+    """Run a coroutine, and cancel it at the first signal only, so that its cleanup can finish.
 
     Raises:
-        KeyboardInterrupt: it was cancelled.
+        KeyboardInterrupt: A signal has cancelled the coroutine.
     """
 
     async def run() -> T:

@@ -25,10 +25,10 @@ PictureFile: TypeAlias = Annotated[
 
 
 def check_picture(path: Path) -> None:
-    """Check that a picture can be written, before the work for it.
+    """Check that a picture could be written to a path, before any work is spent on it.
 
     Raises:
-        ConfigError: the file cannot be written, or a library is missing.
+        ConfigError: The file cannot be written, or the library for PNG is missing.
     """
     if path.is_dir():
         raise ConfigError(f"cannot write {path}: it is a directory", hint="add the name of a file")
@@ -46,14 +46,10 @@ def check_picture(path: Path) -> None:
 
 
 def write_picture(path: Path, picture: str) -> None:
-    """Write a picture, and say where it is.
-
-    Args:
-        path: of the file; a name that ends with .png makes it a PNG.
-        picture: SVG.
+    """Write an SVG picture to a file, as PNG if the name ends in .png, and print the path.
 
     Raises:
-        ConfigError: the file cannot be written.
+        DiskError: The file cannot be written.
     """
     content = _to_png(picture) if _is_png(path) else picture.encode()
     try:
@@ -66,10 +62,10 @@ def write_picture(path: Path, picture: str) -> None:
 
 
 async def save_picture(path: Path | None, draw: Callable[[], Awaitable[str]]) -> None:
-    """Write the picture that `draw` returns, if there is a path for it.
+    """Write the SVG picture that `draw` returns to `path`; do nothing if `path` is None.
 
     Raises:
-        ConfigError: the file cannot be written.
+        ConfigError: The file cannot be written.
     """
     if path is not None:
         check_picture(path)
@@ -81,7 +77,7 @@ def _is_png(path: Path) -> bool:
 
 
 def _to_png(picture: str) -> bytes:
-    """Draw with a font of its own, because servers often have none."""
+    """Convert an SVG picture to PNG with a bundled font, because servers often have none."""
     from font_roboto import Roboto, RobotoBold  # type: ignore[import-untyped]
     from resvg_py import svg_to_bytes
 

@@ -26,24 +26,28 @@ _NAMED_MAX = 10  # more nodes that are down are counted by their step
 async def headline_text(
     client: Client, blockers: Sequence[Blocker] | None, upgrade: Upgrade, *, brief: bool = False
 ) -> str:
-    """Say whether an operator is needed. Outside of an upgrade, a stopped node is no blocker.
+    """Return the `state` line of a status screen, which says whether an operator must act.
 
-    With `brief`, an error is only named, because the screen lists the blockers below.
+    Outside of an upgrade, a stopped node is not a blocker, so the members are fetched if there are
+    no blockers. With `brief`, a long error is only named, because the screen lists the blockers
+    below.
     """
     members = (await client.members()).members if blockers == () else ()
     headline = make_headline(blockers, upgrade.rollout, members, upgrade.now_ms)
     text = headline.text
-    for one in (blockers or ()) if brief and headline.state == "urgent" else ():
-        if len(one.evidence) > _HEADLINE_CHARS_MAX:
-            about = f" ({one.subject})" if one.subject else ""
-            text = text.replace(one.evidence, f"{one.code.replace('_', ' ')}{about}, see below")
+    for blocker in (blockers or ()) if brief and headline.state == "urgent" else ():
+        if len(blocker.evidence) > _HEADLINE_CHARS_MAX:
+            about = f" ({blocker.subject})" if blocker.subject else ""
+            text = text.replace(
+                blocker.evidence, f"{blocker.code.replace('_', ' ')}{about}, see below"
+            )
     return plain(text)
 
 
 def without_errors(text: str, rollout: Rollout, told: str, where: str) -> str:
-    """Refer to the errors of nodes that `told` has, instead of repeating them in `text`.
+    """Replace long node errors in `text` by "see above" or "see below", to avoid repeating them.
 
-    `where` says where the screen has them: "above" or "below".
+    `told` is the text that already shows the errors, and `where` is its place on the screen.
     """
     for member in rollout.members:
         if member.step is not None:  # the store has the exact name of the step
@@ -56,36 +60,38 @@ def without_errors(text: str, rollout: Rollout, told: str, where: str) -> str:
 
 
 def goal_text(rollout: Rollout) -> str:
-    """Describe what the rollout does on every node."""
+    """Describe what a rollout does on every node, as "to VERSION" or "task NAME"."""
     return f"task {plain(rollout.task)}" if rollout.task else f"to {plain(rollout.version)}"
 
 
 def short_progress(rollout: Rollout) -> str:
-    """Describe the progress, with the current step of each node that is down."""
+    """Return a rollout's progress bar, followed by the current step of each busy node."""
     busy = [member for member in rollout.members if is_busy(member)]
     if len(busy) <= _NAMED_MAX:
-        parts = [f"{plain(member.name)} {step_text(member)}" for member in busy]
+        steps = [f"{plain(member.name)} {step_text(member)}" for member in busy]
     else:
         counts = Counter(map(step_text, busy))
-        parts = [f"{counted(count, 'node')} {step}" for step, count in counts.items()]
-    return ", ".join([_bar(rollout), *parts])
+        steps = [f"{counted(count, 'node')} {step}" for step, count in counts.items()]
+    return ", ".join([_bar(rollout), *steps])
 
 
 def waiting_text(upgrade: Upgrade) -> str:
-    """Describe what `--wait` waits for now; "" if the response does not tell."""
+    """Return the progress line that `--wait` prints, or "" if there is nothing to wait for."""
     rollout = upgrade.rollout
     if rollout is None:
         return "waiting until every node has switched" if upgrade.switch_pending else ""
     what = rollout.task or f"{'rollback of ' if rollout.rollback else ''}{rollout.version}"
     is_idle = not any(map(is_busy, rollout.members))
-    waits = [one.evidence for one in upgrade.blockers if is_idle and one.code in _TIMED]
+    waits = [blocker.evidence for blocker in upgrade.blockers if is_idle and blocker.code in _TIMED]
     return ", ".join([f"{what}: {short_progress(rollout)}", *waits[:1]])
 
 
 def finished_text(upgrade: Upgrade, rollout_id: str) -> str:
-    """Return the last line of progress, for a rollout that has ended as it was meant to."""
+    """Return the final progress line of `--wait`, for a rollout that has ended as intended."""
     ended = next(
-        one for one in (upgrade.last_rollout, upgrade.last_task) if one and one.id == rollout_id
+        candidate
+        for candidate in (upgrade.last_rollout, upgrade.last_task)
+        if candidate and candidate.id == rollout_id
     )
     what = (
         ended.task or f"{'rollback of ' if ended.outcome == 'rolled back' else ''}{ended.version}"
@@ -94,8 +100,8 @@ def finished_text(upgrade: Upgrade, rollout_id: str) -> str:
 
 
 def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
-    """Describe the progress; the remaining time only while nothing waits for an operator."""
-    waits = not all(one.in_progress for one in upgrade.blockers)
+    """Describe a rollout's progress, with the remaining time unless it is blocked."""
+    waits = not all(blocker.in_progress for blocker in upgrade.blockers)
     left = f", about {span(rollout.remaining_s)} left" if rollout.remaining_s else ""
     verb = "rolled back" if rollout.rollback else "done"
     count = f"{plain(rollout.done)} of {plain(rollout.total)} nodes {verb}"
@@ -103,26 +109,31 @@ def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
 
 
 class Delays:
-    """What a rollout waits for: a freeze while no node is down, or at any time an operator."""
+    """Finds the blockers that `--wait` should print, because they keep delaying the rollout.
+
+    These are urgent ones, and others, such as a freeze, while no node is being upgraded.
+    """
 
     def __init__(self) -> None:
-        # Code and subjects -> consecutive reports.
+        # For each blocker's code and nodes, the number of consecutive polls that showed it.
         self._reports: dict[tuple[str, tuple[str, ...]], int] = {}
 
     def lasting(self, upgrade: Upgrade) -> list[str]:
-        """Describe what the last report had, too, each once."""
+        """Return a line for each blocker that has just been seen in two polls in a row."""
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
-        found = {
-            (one.code, one.subjects): one
-            for one in find_concerns(upgrade.blockers)
-            if not one.in_progress
+        concerns = {
+            (concern.code, concern.subjects): concern
+            for concern in find_concerns(upgrade.blockers)
+            if not concern.in_progress
         }
         self._reports = {
-            key: self._reports.get(key, 0) + 1 for key in found if is_idle or found[key].urgent
+            key: self._reports.get(key, 0) + 1
+            for key in concerns
+            if is_idle or concerns[key].urgent
         }
         return [
-            "waits: " + " ".join(concern_lines(found[key]))
+            "waits: " + " ".join(concern_lines(concerns[key]))
             for key, reports in self._reports.items()
             if reports == _LASTING_REPORTS
         ]
@@ -134,7 +145,7 @@ def has_step(member: RolloutMember) -> bool:
 
 
 def is_busy(member: RolloutMember) -> bool:
-    """True unless the node only waits, for example with the version prepared."""
+    """True if a node is in an upgrade step that has not ended, rather than only waiting."""
     return has_step(member) and member.step_state != "ended"
 
 

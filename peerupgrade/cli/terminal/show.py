@@ -1,4 +1,4 @@
-"""Output on a terminal.
+"""Prints messages, tables and JSON for the commands.
 
 Names, reasons and error texts come from other machines and must not control the terminal. They all
 pass through `plain`, and are never interpreted as markup. Agents and commands that print JSON
@@ -53,13 +53,13 @@ class Outage:
         self._is_reported = False
 
     def report(self, error: Exception) -> None:
-        """Print why the node does not answer."""
+        """Print why a node does not answer, unless this outage was already reported."""
         if not self._is_reported:
             print_message(f"{error}; trying again")
         self._is_reported = True
 
     def end(self) -> None:
-        """Note that the node answers."""
+        """Note that the node answers again, so that the next outage is reported."""
         self._is_reported = False
 
 
@@ -97,7 +97,7 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> No
 def split_rows(
     rows: Sequence[_Row], is_notable: Callable[[_Row], bool]
 ) -> tuple[list[_Row], list[_Row]]:
-    """Return the rows to show, and the others: of a long table, only notable ones are shown."""
+    """Split rows into those to show and those to hide; a long table shows only notable rows."""
     if len(rows) <= _ROWS_MAX:
         return list(rows), []
     return [row for row in rows if is_notable(row)], [row for row in rows if not is_notable(row)]

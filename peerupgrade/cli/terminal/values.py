@@ -12,7 +12,7 @@ _UNITS = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
 
 
 def plain(value: object) -> str:
-    """Return text without control characters, or "-" for an unknown or empty value."""
+    """Format a value for a terminal, escaping control characters; "-" for None or ""."""
     return "-" if value is None or value == "" else escape_control_characters(str(value))
 
 
@@ -38,24 +38,27 @@ def span(seconds: float | None) -> str:
 
 
 def age(since_ms: int | None, now_ms: int | None) -> str:
-    """Format the time since a moment."""
+    """Format the duration between two Unix times in milliseconds; "-" if either is unknown."""
     return "-" if since_ms is None or now_ms is None else span((now_ms - since_ms) / 1000)
 
 
 def moment(iso_time: str | None) -> str:
-    """Format a time in UTC, to the second."""
+    """Shorten an ISO 8601 time in UTC to whole seconds for display; "-" for None."""
     return "-" if iso_time is None else iso_time[:19].replace("T", " ") + "Z"
 
 
 def local_moment(at_ms: int) -> str:
-    """Format a time on the clock of this machine, with its time zone."""
+    """Format a Unix time in milliseconds in this machine's time zone, naming the zone."""
     return f"{datetime.fromtimestamp(at_ms / 1000, UTC).astimezone():%a %Y-%m-%d %H:%M %Z}"
 
 
 def with_offset(moment: str) -> str:
-    """Replace the time zone that `local_moment` prints, such as CEST, by its offset."""
-    found = re.search(r"(\d{4}-\d\d-\d\d \d\d:\d\d) ([A-Z]+)$", moment)
+    """Replace the local zone's abbreviation at the end of a time, such as CEST, by its offset.
+
+    This lets users paste a time that `local_moment` has printed.
+    """
+    match = re.search(r"(\d{4}-\d\d-\d\d \d\d:\d\d) ([A-Z]+)$", moment)
     with suppress(ValueError):
-        if found and (at := datetime.fromisoformat(found[1]).astimezone()).tzname() == found[2]:
-            return f"{found[1]} {at:%z}"
+        if match and (at := datetime.fromisoformat(match[1]).astimezone()).tzname() == match[2]:
+            return f"{match[1]} {at:%z}"
     return moment

@@ -1,4 +1,4 @@
-"""Exhaustive exploration: `explore`."""
+"""The command `explore`, which tries every order of events in small simulated clusters."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def explore(
 
 
 class _Progress:
-    """Progress on stderr if that is a terminal, with one line per small cluster."""
+    """Shows the progress of `peerupgrade explore` on a terminal, one line per small cluster."""
 
     def __init__(self, names: Sequence[str], check: Callable[[], None]) -> None:
         from rich.console import Console
@@ -107,7 +107,7 @@ class _Progress:
 def _with_violations(
     searched: Iterable[tuple[str, Result]], *, json: bool
 ) -> Iterable[tuple[str, Result]]:
-    """Pass results on, and print violations immediately."""
+    """Yield the explorer's results unchanged, printing each outcome as soon as it arrives."""
     from peerupgrade.sim.explorer.search import story
 
     for name, result in searched:

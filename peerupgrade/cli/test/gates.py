@@ -57,18 +57,21 @@ def gates(
     """
     scheme = Scheme(version_scheme, known if version_scheme == LIST else ())
     releases = Releases(scheme, installed, lowest_supported, known)
-    found = find_gates(paths, releases)
+    located = find_gates(paths, releases)
     match output:
         case "json":
-            print_value(Gates([_output(one) for one in found]))
+            print_value(Gates([_output(gate) for gate in located]))
         case "sarif":
-            print_value(_sarif(found))
+            print_value(_sarif(located))
         case "table":
             print_table(
                 ("PLACE", "CALL", "VERSION", "PROBLEM"),
-                ((f"{one.path}:{one.line}", one.call, one.version, one.problem) for one in found),
+                (
+                    (f"{gate.path}:{gate.line}", gate.call, gate.version, gate.problem)
+                    for gate in located
+                ),
             )
-    return ExitCode.NOT_SETTLED if any(one.problem for one in found) else ExitCode.OK
+    return ExitCode.NOT_SETTLED if any(gate.problem for gate in located) else ExitCode.OK
 
 
 def _output(gate: Gate) -> FoundGate:
@@ -76,25 +79,27 @@ def _output(gate: Gate) -> FoundGate:
     return FoundGate(str(gate.path), gate.line, gate.call, gate.version, problem)
 
 
-def _sarif(found: Sequence[Gate]) -> dict[str, Any]:
-    """Return the form that code hosts show beside the lines."""
-    rules = [{"id": one.name.lower(), "shortDescription": {"text": one}} for one in Problem]
+def _sarif(gates: Sequence[Gate]) -> dict[str, Any]:
+    """Convert the gates that have problems to a SARIF report, which code hosts show inline."""
+    rules = [
+        {"id": problem.name.lower(), "shortDescription": {"text": problem}} for problem in Problem
+    ]
     results = [
         {
-            "ruleId": one.problem.name.lower(),
+            "ruleId": gate.problem.name.lower(),
             "level": "warning",
-            "message": {"text": f"{one.call}({one.version!r}) is {one.problem}"},
+            "message": {"text": f"{gate.call}({gate.version!r}) is {gate.problem}"},
             "locations": [
                 {
                     "physicalLocation": {
-                        "artifactLocation": {"uri": one.path.as_posix()},
-                        "region": {"startLine": one.line},
+                        "artifactLocation": {"uri": gate.path.as_posix()},
+                        "region": {"startLine": gate.line},
                     }
                 }
             ],
         }
-        for one in found
-        if one.problem is not None
+        for gate in gates
+        if gate.problem is not None
     ]
     driver = {"name": "peerupgrade gates", "rules": rules}
     return {"version": "2.1.0", "runs": [{"tool": {"driver": driver}, "results": results}]}

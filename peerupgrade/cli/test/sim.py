@@ -1,4 +1,4 @@
-"""The simulator: `sim`."""
+"""The command `sim`, which simulates upgrades under random faults."""
 
 from __future__ import annotations
 
@@ -132,10 +132,10 @@ def _report_failure(failed: SeedResult, nodes: int, story: TextIO) -> None:
 
 
 def _numbers(only: str) -> frozenset[int] | None:
-    """Read `3,8,41`; None for everything.
+    """Parse the value of `--only`, such as `3,8,41`; return None (all events) if it is empty.
 
     Raises:
-        ConfigError: it is not a list of numbers.
+        ConfigError: The value is not a list of numbers.
     """
     if not only:
         return None
@@ -157,6 +157,6 @@ def _output(campaign: Campaign) -> Simulation:
         fired=dict(sorted(campaign.fired.items())),
         crash_points=dict(sorted(campaign.sprung.items())),
         exercised=dict(sorted(campaign.exercised.items())),
-        failed=[FailedSeed(one.seed, one.problem) for one in campaign.failed],
+        failed=[FailedSeed(outcome.seed, outcome.problem) for outcome in campaign.failed],
         never_tried=_gaps(campaign),
     )
