@@ -1,4 +1,4 @@
-"""Runs many seeds on all cores, and sums up their results."""
+"""Runs the simulations of many random seeds on all cores, and sums up their results."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from peerupgrade.sim.crashpoints import CRASH_POINTS
 from peerupgrade.sim.faults import FAULTS
 from peerupgrade.sim.seed_run import SeedResult, run_seed
 
-_AHEAD = 8  # seeds for each process; an interruption has to wait only for those that run
+_AHEAD = 8  # seeds queued per process; an interruption waits only for those that are running
 _POLL_S = 0.2
 
 
 @dataclass(slots=True)
 class Campaign:
-    """The sum of many results.
+    """The summed results of many simulations, each with its own random seed.
 
     Attributes:
-        took_s: seconds of real time.
-        fired: fault -> how often it happened.
-        sprung: crash point -> how often a trap was sprung there.
-        exercised: invariant -> how often it could have broken.
+        took_s: The seconds of real time that they took.
+        fired: How often each fault happened.
+        sprung: How often a node was struck at each crash point.
+        exercised: How often each invariant could have broken.
     """
 
     seeds: int = 0
@@ -40,7 +40,7 @@ class Campaign:
     failed: list[SeedResult] = field(default_factory=list)
 
     def add(self, outcome: SeedResult) -> None:
-        """Count one seed."""
+        """Add the result of one seed's simulation to the totals."""
         self.seeds += 1
         self.events += outcome.events
         self.raises += outcome.raises
@@ -53,30 +53,27 @@ class Campaign:
 
     @property
     def speed(self) -> float:
-        """Simulated seconds in one second of real time."""
+        """The number of simulated seconds per second of real time."""
         return self.simulated_s / self.took_s if self.took_s else 0.0
 
     @property
     def never_fired(self) -> list[str]:
-        """Faults that never happened, and crash points where no trap was sprung."""
+        """The faults that never happened, and the crash points at which no node was struck."""
         return sorted(set(FAULTS) - set(self.fired)) + sorted(set(CRASH_POINTS) - set(self.sprung))
 
     @property
     def never_exercised(self) -> list[str]:
-        """Invariants that were never in danger: the run proves nothing about them."""
+        """The invariants that were never at risk, so that these runs prove nothing about them."""
         return sorted(set(INVARIANTS) - set(self.exercised))
 
 
 def run_seeds(
     seeds: range, nodes: int, processes: int, check: Callable[[], None] = lambda: None
 ) -> Iterator[SeedResult]:
-    """Run seeds in processes of their own, and yield the results in order.
+    """Simulate each seed in a pool of processes, and yield the results in order.
 
-    Args:
-        seeds: the seeds.
-        nodes: number of nodes at the start of each.
-        processes: number of processes.
-        check: called regularly; an exception from it ends all processes.
+    Each simulation starts with `nodes` nodes. `check` is called regularly, and an exception from it
+    ends all processes.
     """
     if processes == 1:
         for seed in seeds:

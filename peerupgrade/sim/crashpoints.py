@@ -52,7 +52,7 @@ CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "
 
 
 def deed(effect: effects.Effect) -> str:
-    """Return the name of what an effect changes, one of `DEEDS`; "" if it changes nothing."""
+    """Return the crash point name for an effect, such as "persist"; "" if it changes nothing."""
     match effect:
         case effects.CallStore(request=request):
             return stored_deed(request)
@@ -63,12 +63,12 @@ def deed(effect: effects.Effect) -> str:
 
 
 def stored_deed(request: requests.Request) -> str:
-    """Return the name of what a request to the store changes."""
+    """Return the crash point name for a request to the store, or "" if it has none."""
     if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
     return _WRITE_NAMES.get(type(request), "")
 
 
 def lock_deed(request: LockRequest) -> str:
-    """Return the name of what a request to a lock server changes."""
+    """Return the crash point name for a request to a lock server, such as "lock acquire"."""
     return _LOCKS[type(request)]

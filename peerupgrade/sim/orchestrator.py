@@ -1,4 +1,8 @@
-"""A script that upgrades node after node, with a slot for each (R29). Several may run at a time."""
+"""Simulates an operator's script that upgrades one node after the other.
+
+For each node, the script first takes a slot, the store's permission to take a node down (R29).
+Several scripts may run at a time.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,10 @@ _LOST_ANSWERS = 0.2
 
 @dataclass(slots=True, eq=False)
 class Orchestrator:
-    """One script. When it dies, a successor of the same name adopts its slots."""
+    """A simulated script that upgrades nodes in turn, with the store's permission for each.
+
+    When it dies, a successor of the same name adopts these permissions (slots).
+    """
 
     world: Kernel
     rng: Random
@@ -96,7 +103,7 @@ class Orchestrator:
             self._later(lambda: self._wait_for(machine.name))
 
     def _wait_for(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
-        """Return the slot once the node operates again."""
+        """Give back the permission to take a node down, retrying until the node operates again."""
         if self.world.store.up:
             reply = self.world.execute(ReturnSlot(node_id, self.name, outcome), self.name)
             forgotten = isinstance(reply, Refused) and reply.rule == Rule.NO_SLOT
@@ -107,7 +114,7 @@ class Orchestrator:
 
 
 def _install(world: Kernel, machine: Machine) -> None:
-    """Install the next release, once the time to stop in order is over."""
+    """Install the next release and restart the node, once its time to stop gracefully is over."""
     world.kill(machine)
     machine.version = min(machine.version + 1, len(world.versions) - 1)  # it may have it already
     world.revive(machine)

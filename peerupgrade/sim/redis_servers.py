@@ -33,14 +33,15 @@ REPLICA_LAG_S = (
 
 @dataclass(slots=True)
 class SimStore:
-    """The store and its lagging copy.
+    """A simulated Redis server with the store's rules, and a lagging copy such as a replica.
 
     Attributes:
-        state: what it has.
-        copy: what survives a failover or an unclean restart.
-        full: it is out of memory, and refuses writes.
-        refuses_writes_from_s: when it refuses writes because its replica is gone (R21).
-        process, identity: number and name of the server process.
+        state: The data of the server.
+        copy: The data that survives a failover or an unclean restart.
+        full: Whether the server is out of memory, and refuses writes.
+        refuses_writes_from_s: When it starts to refuse writes because its replica is gone, as with
+            `min-replicas-to-write` (R21).
+        process, identity: The number and the name of the server process.
     """
 
     with_replica: bool
@@ -60,7 +61,7 @@ class SimStore:
 
     @property
     def verified_record(self) -> ClusterRecord | None:
-        """The record, if it was verified on this server process."""
+        """The cluster record, or None if the members have not checked it since the last restart."""
         record = self.state.record
         return record if record is not None and record.identity == self.identity else None
 
@@ -79,7 +80,7 @@ class SimStore:
         return reply, messages
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a lock request: the store is lock server 0."""
+        """Execute a request for the master's lock; the store is also the first lock server."""
         if not self._writable(now_s):
             return LockReply(granted=False, answered=False), []
         now_ms = self.now_ms(now_s)
@@ -89,20 +90,20 @@ class SimStore:
         return not self.full and now_s < self.refuses_writes_from_s  # mutant: R21
 
     def replicate(self) -> bool:
-        """Bring the copy up to date; False if the replica is unreachable."""
+        """Copy all data to the replica; return False if the replica is unreachable."""
         if self.with_replica and not self.replica_up:
             return False
         self.copy = self.state.copy()
         return True
 
     def clone(self) -> SimStore:
-        """Return a server that changes independently."""
+        """Return a copy of this simulated server that changes independently."""
         store = copy(self)
         store.state, store.copy = self.state.copy(), self.copy.copy()
         return store
 
     def restart(self) -> None:
-        """Restart without losing anything."""
+        """Restart the simulated server as a new process, without losing any data."""
         self._new_process()
         self.up = True
 
@@ -111,7 +112,7 @@ class SimStore:
         self._new_process()
 
     def lose(self) -> None:
-        """Fail over to the lagging copy, or restart without the last writes."""
+        """Fail over to the replica, or restart uncleanly, losing the last writes either way."""
         self._new_process()
         self.state = self.copy.copy()
         self.up = True
@@ -152,11 +153,11 @@ def _not_durable(request: requests.ServerRequest, reply: Done | Claimed | Import
 
 @dataclass(slots=True)
 class SimLockServer:
-    """A further lock server."""
+    """A simulated Redis server that only votes on the master's lock, as in Redlock."""
 
     up: bool = True
     state: LockState = field(default_factory=LockState)
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a lock request."""
+        """Execute a request to acquire, extend or release the master's lock on this server."""
         return execute_lock(self.state, request, int(now_s * 1000))

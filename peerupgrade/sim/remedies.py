@@ -1,4 +1,4 @@
-"""Careful operators, who follow the remedies of all blockers once the faults have stopped."""
+"""Simulates operators who, once the faults have stopped, do what `peerupgrade why` advises."""
 
 from __future__ import annotations
 
@@ -31,14 +31,17 @@ _GONE = (
 
 
 def current_blockers(world: World) -> list[Blocker]:
-    """Return the blockers that `why` would list."""
+    """Return the reasons why the simulated upgrade waits, as `peerupgrade why` lists them."""
     reply = world.execute(requests.ReadSnapshot(), "operator")
     assert isinstance(reply, SnapshotRead)
     return find_blockers(reply.snapshot, reply.snapshot.now_ms)
 
 
 def help_out(world: World) -> None:
-    """Follow the remedies, start stopped nodes, and upgrade the others one release at a time."""
+    """Act as a careful operator: fix blockers, start stopped nodes, and upgrade the others.
+
+    Nodes are upgraded one release at a time.
+    """
     record = world.store.state.record
     if record is not None and record.hold is not None:
         world.execute(requests.ReleaseHold("operator"), "operator")
@@ -69,7 +72,10 @@ def _end_long_rollout(world: World) -> None:
 
 
 def _remove(world: World, blocker: Blocker, refused: Collection[str]) -> None:
-    """Follow the remedy of a blocker; `refused`: nodes that say themselves what they need."""
+    """Do what an operator is advised to do about one reason why the upgrade waits.
+
+    `refused` names the nodes that the cluster has refused, whose own message is followed instead.
+    """
     match blocker.code:
         case code if code in _GONE:
             _exclude_old_self(world, blocker.subject)
@@ -107,7 +113,7 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     node, record = machine.node, world.store.state.record
     acting = record.acting if record is not None else None
     rollout = record.rollout if record is not None else None
-    # It would remove what is installed.
+    # A rollback or downgrade would remove a newly installed release again.
     returning = rollout is not None and (
         rollout.phase is RolloutPhase.ROLLING_BACK or rollout.kind is RolloutKind.DOWNGRADE
     )
@@ -125,7 +131,10 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
 
 
 def _return_slots(world: World) -> None:
-    """Return the slots of scripts that have ended; the rollout returns its own."""
+    """Give back the permissions to take nodes down that ended scripts still hold.
+
+    A rollout returns its own.
+    """
     for node_id, slot in list(world.store.state.slots.items()):
         if not slot.rollout_id:
             known = node_id in world.store.state.members
@@ -134,7 +143,7 @@ def _return_slots(world: World) -> None:
 
 
 def _help_rollout(world: World, blocker: Blocker) -> None:
-    """Follow the remedy of a blocker of the rollout."""
+    """Do what an operator is advised to do about one reason why a rollout waits."""
     if blocker.subject:
         _exclude_old_self(world, blocker.subject)
     match blocker.code:
@@ -168,7 +177,10 @@ def _restart(world: World, name: str) -> None:
 
 
 def _install_by_hand(world: World, name: str) -> None:
-    """Do what the member waits for; for a task, start it again, with a release that may serve."""
+    """Install by hand the release that a rollout waits for on a node, and restart the node.
+
+    For a task, restart it with a release that may serve.
+    """
     record, machine = world.store.state.record, world.machines.get(name)
     turn = record.rollout.turn_of(name) if record is not None and record.rollout else None
     if machine is None or turn is None or machine.node is None:
@@ -190,7 +202,7 @@ def _is_upgrading(world: World, machine: Machine) -> bool:
 
 
 def _install_older(world: World, name: str) -> None:
-    """Install the release before: this one does not support the acting or the data version."""
+    """Put the previous release on a node whose release is too new for the cluster or its data."""
     machine, record = world.machines.get(name), world.store.state.record
     if machine is None or machine.version == 0 or record is None:
         return
@@ -199,14 +211,14 @@ def _install_older(world: World, name: str) -> None:
 
 
 def _install_newer(world: World, name: str) -> None:
-    """Install the next release: there is shared data that this one does not know."""
+    """Install the next release on a node whose release cannot read some of the shared data."""
     machine = world.machines.get(name)
     if machine is not None and machine.version + 1 < len(world.versions):
         world.restart(machine, machine.version + 1)
 
 
 def _exclude_old_self(world: World, name: str) -> None:
-    """Exclude a registered incarnation that is certainly stopped: the machine runs another one."""
+    """Exclude a node's registration if it is stale, because its machine runs a newer process."""
     member = world.store.state.members.get(name)
     machine = world.machines.get(name)
     if member is None or (machine is not None and machine.node is None):
@@ -222,7 +234,7 @@ def _exclude_old_self(world: World, name: str) -> None:
 
 
 def _follow_refusal(world: World, machine: Machine) -> None:
-    """Restart a refused node as the refusal says."""
+    """Fix the reason for which the cluster has refused a node, and restart that node."""
     refusal = machine.node.membership.refusal if machine.node is not None else None
     rule, other = (refusal.rule, refusal.other) if refusal is not None else ("", None)
     world.kill(machine)

@@ -1,4 +1,4 @@
-"""The plan of a run, drawn from its seed before it begins: starts, upgrades and faults.
+"""Plans a simulation from its random seed before it begins: starts, upgrades and faults.
 
 Each planned event has a random generator of its own, so leaving one out does not change the others.
 That makes it possible to shrink a run that fails.
@@ -55,7 +55,10 @@ START, UPGRADE = "node started", "node upgraded"
 
 @dataclass(frozen=True, slots=True)
 class Happening:
-    """A planned event; `subject` names its machine unless that is drawn when it happens."""
+    """An event planned for a simulation: a node's start or upgrade, or a fault.
+
+    `subject` names its machine, unless that is chosen at random when the event happens.
+    """
 
     number: int
     kind: str
@@ -65,17 +68,17 @@ class Happening:
 
     @property
     def is_fault(self) -> bool:
-        """False for starts and upgrades."""
+        """True if this planned event is a fault, rather than a node's start or upgrade."""
         return self.kind in FAULTS
 
 
 def child(seed: int, name: str) -> Random:
-    """Return the random generator of one purpose, which does not depend on the others."""
+    """Derive a separate random generator from a seed, for the purpose called `name`."""
     return Random(int.from_bytes(blake2b(f"{seed}/{name}".encode(), digest_size=8).digest(), "big"))
 
 
 def draw_config(seed: int, nodes: int) -> WorldConfig:
-    """Draw the size and the settings of a seed's world."""
+    """Choose the settings of a simulated cluster, such as leases and replicas, from a seed."""
     shape = child(seed, "shape")
     writes = child(seed, "writes").random() < _WRITES
     config = WorldConfig(
@@ -111,7 +114,7 @@ def _is_about_takeovers(seed: int) -> bool:
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
-    """Draw the nodes that have a prepare step: mostly none, else most of them."""
+    """Choose the nodes that have a prepare step: none in half of the seeds, else most nodes."""
     if child(seed, "preparing").random() < _PREPARES:
         for index in range(nodes):
             if child(seed, f"preparing n{index}").random() < _HAS_PREPARE_STEP:
@@ -119,7 +122,10 @@ def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
 
 
 def draw_plan(seed: int, nodes: int) -> list[Happening]:
-    """Draw the plan: each seed uses some kinds of faults, each several times (swarm testing)."""
+    """Choose the starts, upgrades and faults of a simulation from its seed.
+
+    Each seed uses only some kinds of faults, each several times (swarm testing).
+    """
     rng = child(seed, "plan")
     drawn: list[tuple[str, float, str]] = []
     for index in range(nodes):
@@ -136,9 +142,11 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
     ]
     plan += list(_draw_later_faults(seed, len(plan)))
     if _is_platform(seed):
-        return [one for one in plan if not one.is_fault or _PLATFORM_FAULTS.match(one.kind)]
+        return [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
     if _is_about_takeovers(seed):
-        kept = [one for one in plan if one.kind == START or _TAKEOVER_FAULTS.match(one.kind)]
+        kept = [
+            event for event in plan if event.kind == START or _TAKEOVER_FAULTS.match(event.kind)
+        ]
         return kept + [
             Happening(len(plan) + index, GIVEN_UP, at_s, rng.getrandbits(64))
             for index, at_s in enumerate(_GIVEN_UP_S)
@@ -147,7 +155,10 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
 
 
 def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
-    """Draw each kind from a generator of its own, so that a new kind changes no old seed."""
+    """Plan the faults in `LATER_FAULTS`, numbering the events from `number` on.
+
+    Each kind has a generator of its own, so that adding a kind changes no existing seed.
+    """
     for kind in LATER_FAULTS:
         rng = child(seed, kind)
         times = rng.randint(1, _TIMES_MAX) if rng.random() < _ODDS else 0
@@ -158,7 +169,7 @@ def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
 
 @dataclass(slots=True)
 class Director:
-    """Makes the plan happen, and records what did."""
+    """Carries out the planned starts, upgrades and faults of a simulation, and records them."""
 
     world: World
     plan: Sequence[Happening]
@@ -166,7 +177,7 @@ class Director:
     happened: list[Happening] = field(default_factory=list)
 
     def play(self) -> None:
-        """Run the plan to its end, in virtual time."""
+        """Run the simulation with its planned events, until the period of faults ends."""
         agenda = self.world.agenda
         for happening in self.plan:
             agenda.at(happening.at_s, partial(self._happen, happening))
@@ -191,9 +202,11 @@ class Director:
             self.happened.append(happening)
 
     def _upgrade(self, name: str) -> bool:
-        """Upgrade a machine, unless that has happened."""
+        """Install the second release on a machine and restart it, unless it already has that."""
         machines = self.world.machines.values()
-        machine = next((one for one in machines if one.place.partition("-")[0] == name), None)
+        machine = next(
+            (candidate for candidate in machines if candidate.place.partition("-")[0] == name), None
+        )
         newer = self.world.config.first_version + 1
         if machine is None or machine.version >= newer:
             return False

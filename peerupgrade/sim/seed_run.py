@@ -1,4 +1,4 @@
-"""Runs one seed: a cluster is upgraded under faults; then they stop, and it must converge."""
+"""Runs one simulation: a cluster is upgraded under faults, and must converge once they stop."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _HELP_EVERY_S = 4.0
 
 @dataclass(slots=True)
 class SeedResult:
-    """The result of one seed.
+    """The result of the simulation for one random seed.
 
     Attributes:
-        problem: the invariant that does not hold, or why the cluster did not converge.
-        fired: fault -> how often it happened.
-        sprung: crash point -> how often a trap was sprung there.
-        exercised: invariant -> how often it could have broken.
-        digest: of the state at the end, and of the trace.
+        problem: The invariant that was broken, or why the cluster did not converge; otherwise "".
+        fired: How often each fault happened.
+        sprung: How often a node was struck at each crash point.
+        exercised: How often each invariant could have broken.
+        digest: A hash of the final state and the trace, which shows whether two runs were the same.
     """
 
     seed: int
@@ -54,14 +54,14 @@ def run_seed(
     tracing: bool = False,
     keep: frozenset[int] | None = None,
 ) -> SeedResult:
-    """Run one seed to its end.
+    """Simulate an upgrade under the faults that a random seed selects, and return the result.
 
     Args:
-        seed: determines everything that happens.
-        nodes: number of machines at the start.
-        partitions: of the shared data, each on a server of its own; 0: drawn from the seed.
-        tracing: keep the trace and the story.
-        keep: the numbers of the planned events to keep. Default: all.
+        seed: Determines everything that happens.
+        nodes: The number of machines at the start.
+        partitions: The number of servers for the shared data, or 0 to let the seed choose.
+        tracing: Whether to keep the detailed trace and the summary for people.
+        keep: The numbers of the planned events to keep. The default is all.
     """
     plan = [event for event in draw_plan(seed, nodes) if keep is None or event.number in keep]
     started = sum(event.kind == START for event in plan)
@@ -105,11 +105,11 @@ def shrink_seed(seed: int, nodes: int) -> SeedResult:
 
 
 def _converge(world: World) -> str:
-    """Upgrade every node to the newest version, and return why that does not complete.
+    """End the faults and upgrade all nodes; return "" on success, or else why that is stuck.
 
-    The time for it begins again with each trap that is sprung, because that is another fault. It is
-    extended once if a program has crashed: to count as healthy again, that program must run twice
-    as long as it did before the crash, which can take up to twice `STEADY_S`.
+    The time limit starts over whenever a node is struck at a crash point, because that is another
+    fault. It is extended once if a program has crashed: to count as healthy again, that program
+    must run twice as long as it did before the crash, which can take up to twice `STEADY_S`.
     """
     _end_faults(world)
     deadline_s, sprung = world.agenda.now_s + HEAL_S, world.sprung.total()
@@ -145,7 +145,7 @@ def _has_crashed_program(world: World) -> bool:
 def _end_faults(world: World) -> None:
     """Stop all faults, and undo those that last.
 
-    Traps at crash points stay: only now do many runs reach the raise.
+    The faults that wait at crash points stay, because many runs reach the raise only now.
     """
     world.narrate("the faults stop")
     world.faults_ended = True
@@ -153,7 +153,8 @@ def _end_faults(world: World) -> None:
     for orchestrator in world.orchestrators.values():
         orchestrator.alive = False
     world.bad_release = None
-    world.application.keys = 1  # conversions alone must reach the other records
+    # Only conversions, not new writes, may now change the other documents.
+    world.application.keys = 1
     for store in (world.store, *world.partitions):
         store.replica_up, store.full = True, False
         if not store.up:

@@ -12,7 +12,10 @@ _Event = TypeVar("_Event")
 def shortest_failure(
     events: list[_Event], fails: Callable[[list[_Event]], bool], replays: float = inf
 ) -> list[_Event]:
-    """Leave out events as long as the rest fails; `fails` is called at most `replays` times."""
+    """Return a short sublist of `events` that still fails, by removing ever smaller chunks.
+
+    This is a simple form of delta debugging. `fails` is called at most `replays` times.
+    """
     size = max(1, len(events) // 2)
     while replays:
         at, before = 0, len(events)

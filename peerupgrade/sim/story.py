@@ -1,4 +1,4 @@
-"""Describes the events of a run in sentences. The trace has every detail."""
+"""Describes the notable events of a simulation in sentences, for people to read."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _REPORTED = ("admitted", "attached", "master", "lost mastership", "callback fail
 
 
 def of_effect(name: str, effect: Operate | Emit) -> str:
-    """Describe an effect; "" if it is routine."""
+    """Describe a node's version switch or event for a simulation's summary; "" if routine."""
     match effect:
         case Operate(version, reason):
             return f"{name} operates at {version}" if version else f"{name} suspends: {reason}"
@@ -21,7 +21,7 @@ def of_effect(name: str, effect: Operate | Emit) -> str:
 
 
 def outcome(request: requests.Request, reply: Reply) -> str:
-    """Describe the result of a request, to follow the sender's name; "" if it is routine."""
+    """Describe a store request's result, to follow the sender's name; "" if it is routine."""
     match request, reply:
         case requests.Commit(kind=kind), Done(view=view) if view.record is not None:
             record = view.record

@@ -42,7 +42,7 @@ _PROBE_S = (0.001, 0.1)
 
 @dataclass(slots=True)
 class World(Kernel):
-    """The kernel, composed with everything that runs on it."""
+    """A complete simulated cluster: machines, network, store servers and programs."""
 
     network: Network = field(init=False)
     application: SimApplication = field(init=False)
@@ -62,7 +62,7 @@ class World(Kernel):
         self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
 
     def add(self, name: str, version: int) -> Machine:
-        """Add a machine without starting it."""
+        """Add a machine with random traits to the simulated cluster, without starting its node."""
         has_program = len(self.machines) < _PROGRAMS_MIN or self.rng.random() < _PROGRAMS
         drift = self.rng.uniform(0.999, 1.001)
         installs = self.rng.random() < _INSTALLS
@@ -74,7 +74,7 @@ class World(Kernel):
         return machine
 
     def start(self, machine: Machine) -> None:
-        """Start the process with the installed version."""
+        """Start the node on a simulated machine, with the installed release."""
         if self.config.bake_s and machine.life:
             self._replace_container(machine)
         machine.life += 1
@@ -135,10 +135,10 @@ class World(Kernel):
         machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.life}"
         machine.disk = effects.PersistedState()
         # A new dictionary, because the caller may be iterating over the machines.
-        self.machines = {one.name: one for one in self.machines.values()}
+        self.machines = {other.name: other for other in self.machines.values()}
 
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
-        """Perform one effect of a node."""
+        """Carry out an action that a node's core has asked for, such as a write to disk."""
         match effect:
             case effects.CallStore():
                 self.network.call_store(machine, effect)
@@ -269,9 +269,9 @@ class World(Kernel):
         self.feed_result_later(machine, took_s, effect, result)
 
     def execute(self, request: Request, sender: str, store: SimStore | None = None) -> Reply:
-        """Let a store execute a request, and publish what follows from it.
+        """Execute a request on a simulated store, send its broadcasts, and return the reply.
 
-        Without one, every server that the request concerns does its part, at this moment.
+        Without `store`, every server that the request concerns does its part at this moment.
         """
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
@@ -293,7 +293,7 @@ class World(Kernel):
         return self.execute(question.request, sender, server)
 
     def command(self, command: OperatorCommand) -> bool:
-        """Give an operator's command to the rollout; False if it is refused."""
+        """Run an operator's command, such as starting a rollout; return False if it is refused."""
         store = self.store
         if not store.up or store.state.record is None:
             return False

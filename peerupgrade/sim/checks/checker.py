@@ -1,4 +1,7 @@
-"""Judges every event of a simulated world by the invariants."""
+"""Checks the invariants after every event of a simulation.
+
+Names such as S7 and R18 are the invariants and rules in the guide's guarantees.md.
+"""
 
 from __future__ import annotations
 
@@ -35,21 +38,23 @@ from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
 from peerupgrade.sim.redis_servers import SimStore
 
-_DECIDED_WITHIN_MS = 1000  # before the store executes the commit
+# The longest time between the master's decision and its commit in the store.
+_DECIDED_WITHIN_MS = 1000
 
 
 @dataclass(slots=True)
 class Checker:
-    """An observer who sees everything, and remembers what the invariants need.
+    """Watches every event of a simulation, and raises an error when an invariant breaks.
 
     Attributes:
-        raises: how often the acting version has risen.
-        epochs: generation and epoch -> the token that has it.
-        commits: generation, epoch and revision of each commit.
-        operated: how far each node has come.
-        operated_since_loss: the nodes that have operated since the store last lost writes.
-        completed: the upgrades that were called complete.
-        partitions_lost: True once a partition may have lost writes.
+        raises: How often the acting version has risen.
+        epochs: The token of the master that got each epoch, by cluster generation and epoch.
+        commits: The generation, epoch and revision of each commit.
+        operated: For each node, the last version at which it operated, with the number of
+            downgrades before that.
+        operated_since_loss: The nodes that have operated since the store last lost writes.
+        completed: The upgrades that were declared complete.
+        partitions_lost: True once a partition of the shared data may have lost writes.
     """
 
     coverage: Coverage = field(default_factory=Coverage)
@@ -66,7 +71,8 @@ class Checker:
     operated_since_loss: set[str] = field(default_factory=set)
     completed: set[str] = field(default_factory=set)
     partitions_lost: bool = False
-    _exempts: bool = False  # some node is cut off, see `Registrations.is_cut_off`
+    # Some node is exempt from checks, because the store forgot it and it cannot know that.
+    _exempts: bool = False
     # What was last seen of each process.
     _seen: dict[int, tuple[NodeConfig, Version | None, PersistedState, Version | None]] = field(
         default_factory=dict
@@ -84,10 +90,10 @@ class Checker:
         return self.registrations.losses > 0
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
-        """Judge an event; the world calls this after each.
+        """Check the invariants after an event; the simulated world calls this for every event.
 
         Raises:
-            ViolationError: an invariant does not hold.
+            ViolationError: An invariant does not hold.
         """
         match what:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
@@ -144,7 +150,7 @@ class Checker:
             self.coverage.note("S7")
 
     def _may_matter(self, what: observed.Observed) -> bool:
-        """False for the many events that change nothing that `_check_moment` reads."""
+        """Return False for events that change nothing that the whole-cluster checks look at."""
         if self._exempts:
             return True  # the exemption ends by the clock
         match what:
@@ -159,7 +165,7 @@ class Checker:
                 return True
 
     def _has_changed(self, node: NodeCore) -> bool:
-        """True if the invariants may judge the node differently than after its last input."""
+        """True if a node's state has changed since its last input in a way that invariants see."""
         membership = node.membership
         config, operating = membership.config, membership.operating
         persisted, provisional = membership.persisted_state, membership.provisional
@@ -285,7 +291,7 @@ class Checker:
         self._check_reported(world, store)
         if before is not None:
             self._check_freeze(world, store, before, record)
-        lowest = min((one.installed for one in store.state.members.values()), default=None)
+        lowest = min((member.installed for member in store.state.members.values()), default=None)
         if record.rollout_holds_raise and record.acting and lowest and lowest > record.acting:
             self.coverage.note("S21")
         if kind == DecisionKind.TURN_ENDED and record.acting and lowest and lowest > record.acting:
@@ -305,7 +311,11 @@ class Checker:
     def _check_freeze(
         self, world: Kernel, store: SimStore, before: ClusterRecord, record: ClusterRecord
     ) -> None:
-        """Judge by the clock that the master sees, because the store's may have jumped since."""
+        """Check that a commit upgrades nothing during a freeze (S26).
+
+        This uses the master's estimate of the store's clock, which may have jumped since the
+        decision.
+        """
         for machine in world.machines.values():
             master = machine.node.master if machine.node is not None else None
             if master is None or master.epoch != record.epoch:
@@ -353,7 +363,7 @@ class Checker:
                 pass
 
     def _check_switches(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
-        """Check the programs of the agents that have confirmed this very raise or downgrade."""
+        """Check that agents which confirmed the acting version switched their programs (S38)."""
         for machine in world.machines.values():
             member, known = store.state.members.get(machine.name), machine.disk.record
             if machine.node is None or not machine.node.config.has_lasting_switches:
@@ -370,7 +380,7 @@ class Checker:
                 )
 
     def _raised(self, world: Kernel, store: SimStore, acting: Version) -> None:
-        """Check that the raise passed no member and locks none out."""
+        """Check that no member, running or stopped, is older than the new acting version."""
         self.raises += 1
         running, stopped = {}, {}
         for machine in self.registrations.known_machines(world):
@@ -406,7 +416,11 @@ class Checker:
                 self.coverage.note("S22")
 
     def _attached(self, world: Kernel, before: ClusterRecord | None) -> None:
-        """A member can bring back a layout that everyone else had lost, or an abandoned cluster."""
+        """Reset the expected documents if a returning member has restored another data layout.
+
+        A member that attaches to a store after a loss can bring back a layout of partitions that
+        everyone else had lost, or an abandoned cluster.
+        """
         record = world.store.state.record
         if record is None or record.acting is None:
             return
@@ -416,7 +430,7 @@ class Checker:
             self.documents.disputed = True
 
     def _check_layout(self, world: Kernel, record: ClusterRecord) -> None:
-        """S29: the verified store has the latest layout that a serving member knows."""
+        """Check that the store has the newest layout of partitions that a member knows (S29)."""
         members = world.store.state.members
         for machine in world.machines.values():
             membership = machine.node.membership if machine.node is not None else None
@@ -443,14 +457,17 @@ class Checker:
 
 
 def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool:
-    """True if a copy of the machine is the member now, or was when it was removed."""
+    """True if another machine with the same node name has taken this one's membership.
+
+    This includes a copy that was the member when it was removed.
+    """
     others = (other for other in world.machines.values() if other is not machine)
     copies = {other.disk.token for other in others if other.name == machine.name}
     return member is not None and member.token in copies | machine.removed_copies
 
 
 def _unreported_starts(world: Kernel) -> set[str]:
-    """The tokens of processes whose older software the store cannot know of yet."""
+    """Return the tokens of nodes that run an older release than the store can know of yet."""
     return {
         machine.node.membership.persisted_state.token
         for machine in world.machines.values()

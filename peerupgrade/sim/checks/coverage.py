@@ -135,7 +135,7 @@ _BY_RULE: Mapping[str, str] = {
 
 @dataclass(slots=True)
 class Coverage:
-    """How often each invariant was in danger, by its name."""
+    """Counts, for each invariant, the simulated situations in which it could have broken."""
 
     exercised: Counter[str] = field(default_factory=Counter)
 
@@ -144,7 +144,7 @@ class Coverage:
         self.exercised[_NAMES[invariant]] += 1
 
     def note_refusal(self, request: Request, reply: Reply) -> None:
-        """Count a request that would have broken an invariant, had it been granted."""
+        """If the store refused a request that would have broken an invariant, count that risk."""
         if isinstance(request, Admit) and isinstance(reply, Refused):
             record = reply.view.record
             if record is not None and record.data is not None and request.lowest > record.data:

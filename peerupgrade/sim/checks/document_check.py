@@ -1,4 +1,4 @@
-"""S6, S9, S11: the documents of the shared data, whatever the store's own counters say."""
+"""Checks the documents of the shared data themselves, not the store's counters (S6, S9, S11)."""
 
 from __future__ import annotations
 
@@ -23,16 +23,19 @@ def changes_documents(request: Request) -> bool:
 
 @dataclass(slots=True)
 class DocumentCheck:
-    """The newest writes.
+    """Checks that shared documents stay readable, are converted once, and lose no write.
+
+    Each simulated write carries a unique number, by which it is recognized later.
 
     Attributes:
-        newest: key -> number of the newest write that the store acknowledged.
-        written: key -> the numbers of all its writes since the last loss; None: it was deleted.
-        losses: how often writes were lost.
-        judged: key -> the document that was checked last. Documents are immutable, so each is
-            checked once.
-        disputed: a member has brought back another layout. Until the store is verified, nodes that
-            know a later one still use that.
+        newest: For each key, the number of the newest write that the store acknowledged.
+        written: For each key, the numbers of all writes since the last loss; None stands for a
+            deletion.
+        losses: How often writes were lost.
+        judged: For each key, the document that was checked last. Documents are immutable, so each
+            is checked once.
+        disputed: Whether a member has restored another layout of partitions. Until the store is
+            verified, nodes that know a later layout still use that one.
     """
 
     newest: dict[str, int] = field(default_factory=dict)
@@ -42,7 +45,7 @@ class DocumentCheck:
     disputed: bool = False
 
     def observe(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
-        """Note a write, and return the invariant that the request put to the test, if any."""
+        """Record an acknowledged write; return the id of the invariant it put at risk, if any."""
         match request, reply:
             case Write(changes=changes), Written():
                 for change in changes:
@@ -61,14 +64,17 @@ class DocumentCheck:
                 return None
 
     def writes_lost(self, stores: Sequence[SimStore]) -> None:
-        """The store has lost writes: continue from what it has."""
+        """After the store has lost writes, expect only the documents that it still has."""
         self.newest = {key: _number(document) for key, document in _documents(stores).items()}
         self.written = {key: [number] for key, number in self.newest.items()}
         self.judged.clear()
         self.losses += 1
 
     def read(self, reading: Reading) -> str | None:
-        """S28: a read finds the newest write, or one that was made meanwhile."""
+        """Check that a read returns the newest write, or one made during the read (S28).
+
+        This is called when the read begins and when it ends. It returns the violation, or None.
+        """
         written = self.written.setdefault(reading.key, [None])
         if reading.began is None:
             reading.began = (self.losses, len(written))
@@ -90,22 +96,23 @@ class DocumentCheck:
         *,
         lasting: bool,
     ) -> Iterator[str | None]:
-        """Check the documents.
+        """Check all shared documents, and yield a violation or None for each check.
 
         Args:
-            stores: the servers with shared data.
-            data: the data version that its verified record promises.
-            operating: the nodes that must be able to read them.
-            lasting: False once a single server has lost writes: nothing protects data from that.
+            stores: The servers with shared data.
+            data: The data version of the verified cluster record; no document may be older.
+            operating: The nodes that must be able to read the documents.
+            lasting: False once a server without a replica has lost writes. Old formats may then
+                return, and nothing protects data from that.
         """
-        found = _documents(stores)
+        documents = _documents(stores)
         formats = self.formats(stores)
         if lasting:
             yield invariants.no_older_document(data, formats)
             yield invariants.documents_readable(formats, operating)
-        for key in self.newest.keys() - found.keys():
+        for key in self.newest.keys() - documents.keys():
             yield invariants.no_write_lost(key, None, self.newest[key])
-        for key, document in found.items():
+        for key, document in documents.items():
             if self.judged.get(key) is document:
                 continue
             self.judged[key] = document
@@ -117,9 +124,14 @@ class DocumentCheck:
 
 
 def _documents(stores: Sequence[SimStore]) -> Mapping[str, StoredDocument]:
-    found = [store.state.collections.get(COLLECTION) for store in stores]
+    collections = [store.state.collections.get(COLLECTION) for store in stores]
     # Newer layouts come later, and know which documents were deleted.
-    known = {key: document for one in found if one for key, document in one.documents.items()}
+    known = {
+        key: document
+        for collection in collections
+        if collection
+        for key, document in collection.documents.items()
+    }
     return {key: document for key, document in known.items() if document is not DELETED}
 
 

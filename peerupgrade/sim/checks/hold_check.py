@@ -1,4 +1,4 @@
-"""S12: the hold that the store has acknowledged, and that nobody has released."""
+"""Tracks the operator's hold, during which the acting version must not rise (S12)."""
 
 from __future__ import annotations
 
@@ -17,36 +17,41 @@ from peerupgrade.sim.redis_servers import SimStore
 
 @dataclass(slots=True)
 class HoldCheck:
-    """The hold, and the generation of the record that it belongs to."""
+    """Remembers an acknowledged hold on the acting version, even if the store loses it.
+
+    `generation` identifies the cluster to which the hold belongs.
+    """
 
     coverage: Coverage
     hold: Hold | None = None
     generation: str = ""
 
     def observe(self, store: SimStore, request: SetHold | ReleaseHold, reply: Reply) -> None:
-        """Note a hold that was set or released."""
+        """Update the expected hold after an operator's request to set or release it."""
         record = store.state.record
         if isinstance(request, SetHold):
             if isinstance(reply, Done):
                 assert record is not None
                 self.hold, self.generation = record.hold, record.generation
-                lowest = min((one.installed for one in store.state.members.values()), default=None)
+                lowest = min(
+                    (member.installed for member in store.state.members.values()), default=None
+                )
                 if record.acting and lowest and lowest > record.acting:
                     self.coverage.note("S12")
         elif record is not None and record.hold is None:
             self.hold = None  # also when the answer says that the release may be lost
 
     def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
-        """Note a hold that ended with a commit."""
+        """Forget the hold on the acting version if this commit of the master has ended it."""
         if record.hold is None and before is not None and before.hold is not None:
             self.hold = None
 
     def downgraded(self, record: ClusterRecord) -> None:
-        """Note the hold that a downgrade leaves behind."""
+        """Remember the hold that a downgrade sets, so that the version does not rise again."""
         self.hold, self.generation = record.hold, record.generation
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:
-        """True if the hold forbids a raise; `now_ms` is the store's clock."""
+        """True if a hold forbids the acting version to rise at `now_ms` on the store's clock."""
         if self.hold is None or self.generation != generation:
             return False
         return not 0 < self.hold.until_ms <= now_ms

@@ -1,4 +1,4 @@
-"""S17: the application's hooks run once, and the newest master saves them."""
+"""Checks that hooks, such as migrations, run once and are saved by the newest master (S17)."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def _no_versions() -> dict[HookPhase, set[Version]]:
 
 @dataclass(slots=True)
 class HookCheck:
-    """The hooks as they were last saved.
+    """Checks that the saved progress of hooks only advances, and that no hook is skipped.
 
     Attributes:
-        saved: by `HookState.key`.
-        announced: the versions that any member had hooks for since the floor rose; that member may
-            be gone by now.
-        newest_epoch: the epoch that the store gave last.
+        saved: The last saved state of each hook, by `HookState.key`.
+        announced: The versions for which any member has had hooks since the current raise began.
+            That member may be gone by now.
+        newest_epoch: The number of the newest master's term.
     """
 
     coverage: Coverage
@@ -36,13 +36,13 @@ class HookCheck:
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
-        """The store has lost writes: continue from what it has."""
+        """After the store has lost writes, expect only the hook progress that it still has."""
         record = store.state.record
         self.saved = dict(store.state.steps)
         self.newest_epoch = record.epoch if record is not None else 0
 
     def floor_raised(self, store: SimStore) -> None:
-        """A raise has begun."""
+        """Start collecting the members' hooks, because a rise of the acting version has begun."""
         self.announced = _no_versions()
         self._note_announced(store)
 
@@ -52,7 +52,7 @@ class HookCheck:
                 self.announced[phase] |= hook_versions(member, phase)
 
     def observe(self, store: SimStore, request: SaveHook, reply: Reply) -> None:
-        """Check a hook that a master has saved."""
+        """Check that saved hook progress comes from the newest master, and does not go back."""
         if isinstance(reply, Fenced):
             self.coverage.note("S17")
         if isinstance(reply, Done):
@@ -66,9 +66,10 @@ class HookCheck:
             self.saved[saved.key] = saved
 
     def require_job_done(self, store: SimStore, job: Job, *, store_lost: bool) -> None:
-        """Check that all hooks of a job have succeeded.
+        """Check that all hooks for one phase of a rise of the acting version have succeeded.
 
-        A store that has lost writes may have lost the hooks, too; then the members' record counts.
+        Nothing is checked after the store has lost writes, because it may have lost the hooks'
+        progress, too. The cluster record that the members restore counts then.
         """
         self._note_announced(store)
         if not store_lost:

@@ -1,7 +1,7 @@
 """Checks that the simulator and the explorer share.
 
-`reference_model.invariants` says what must never happen. These functions pass it what both
-observers know, and raise the first problem.
+`reference_model.invariants` says what must never happen. These functions pass it the facts that
+both the simulator and the explorer know, and raise `ViolationError` for the first violation.
 """
 
 from __future__ import annotations
@@ -17,15 +17,11 @@ from peerupgrade.reference_model import invariants
 
 
 class ViolationError(AssertionError):
-    """An invariant does not hold."""
+    """A simulated cluster has broken one of the invariants."""
 
 
 def require(*problems: str | None) -> None:
-    """Raise the first problem.
-
-    Raises:
-        ViolationError: there is one.
-    """
+    """Raise `ViolationError` for the first of the invariants' results that is not None."""
     for problem in problems:
         if problem is not None:
             raise ViolationError(problem)
@@ -38,14 +34,14 @@ def check_moment(
     reported: Sequence[invariants.OperatingNode],
     excluded: Collection[tuple[str, int]],
 ) -> None:
-    """Check what must hold at any moment.
+    """Check the invariants about versions that must hold at every moment in a cluster.
 
     Args:
-        record: the store's record, if it is verified.
-        everyone: the nodes that operate.
-        reachable: those that the store knows or can reach.
-        reported: those whose installed version the store can know.
-        excluded: token and incarnation of every start that was excluded.
+        record: The cluster record, or None unless the store is verified.
+        everyone: All nodes that operate.
+        reachable: The operating nodes that the store knows or can reach.
+        reported: The operating nodes whose installed version the store can know.
+        excluded: The token and registration number of every process that was excluded.
     """
     require(
         invariants.acting_not_above_installed(record, reported),
@@ -65,17 +61,13 @@ def check_operating(
     *,
     store_lost: bool,
 ) -> invariants.ActingOrder:
-    """Check the version at which a node begins to operate.
+    """Check that a node begins to operate at a version on its disk, and does not fall back.
 
-    Args:
-        node_id: the node.
-        version: the version.
-        disk: what is on its disk.
-        known: how far the node had come before.
-        store_lost: True once the store has lost writes.
+    `known` is the result of the previous call for this node, if any. `store_lost` is True once the
+    store has lost writes.
 
     Returns:
-        How far the node has come now.
+        The node's new position: the number of downgrades that it knows, and the version's key.
     """
     record = disk.record
     reached = (record.downgrades if record is not None else 0, version.key)
@@ -87,7 +79,10 @@ def check_operating(
 
 
 def check_commit(before: ClusterRecord | None, record: ClusterRecord, *, held: bool) -> None:
-    """Check a committed record; `held`: a hold was acknowledged and is still in force."""
+    """Check that a commit neither lowers the acting version wrongly nor raises it too early.
+
+    `held` says whether an acknowledged hold is still in force.
+    """
     was = before.acting if before is not None else None
     require(
         invariants.acting_never_falls(before, record),
@@ -104,14 +99,14 @@ def check_turn_step(
     *,
     operates: bool,
 ) -> None:
-    """Check a step of a node upgrade that begins.
+    """Check that an upgrade step runs only once, and installs only on a drained node.
 
     Args:
-        node_id: the node.
-        progress: which step of which turn.
-        ended: turn, step and attempt of every step that has run there.
-        member: the node's registration, if the store is verified and has it.
-        operates: whether the node operates.
+        node_id: The name of the node on which the step begins.
+        progress: The step, and the node upgrade (turn) to which it belongs.
+        ended: The turn, step and attempt of every step that has already run there.
+        member: The node's registration, if the store is verified and has it.
+        operates: Whether the node still operates.
     """
     require(invariants.step_ran_once(node_id, ended, progress))
     if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):

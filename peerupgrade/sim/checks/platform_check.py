@@ -1,4 +1,4 @@
-"""Checks of ephemeral nodes, observers and the bake time."""
+"""Checks the invariants for nodes in containers, observers and the bake time (S40 to S42)."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _ROUNDING_S = 0.1  # a master estimates the clock of the store
 
 @dataclass(slots=True)
 class PlatformCheck:
-    """Judges a world of containers.
+    """Checks simulations in which a container platform runs and replaces the nodes.
 
     Attributes:
-        operated: How far each node has come, as the checker knows it.
+        operated: The checker's table of the last version at which each node operated.
         member_s: When the store last had a member with each installed version.
         served: The newest version at which each container has served, and the number of downgrades
             that it knew then.
@@ -39,10 +39,10 @@ class PlatformCheck:
     served: dict[str, tuple[Version, int]] = field(default_factory=dict)
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
-        """Judge an event.
+        """Check the invariants for containers after an event; do nothing in other simulations.
 
         Raises:
-            ViolationError: an invariant does not hold.
+            ViolationError: An invariant does not hold.
         """
         if not world.config.bake_s:
             return
@@ -53,7 +53,8 @@ class PlatformCheck:
                 for member in store.state.members.values():
                     self.member_s[member.installed] = world.agenda.now_s
             case observed.EffectEmitted(machine, Emit(EventName.FELL)):
-                self.served.pop(machine.name, None)  # R53: it says so, and follows
+                # The node announces that it follows a lower version, which is allowed (R53).
+                self.served.pop(machine.name, None)
                 self.operated.pop(machine.name, None)
             case observed.InputHandled(Machine(node=NodeCore()) as machine):
                 self._check_program(world, machine)

@@ -26,17 +26,21 @@ _INFORMED_S = (
 
 @dataclass(slots=True)
 class Registrations:
-    """The members as they are, whether or not the store remembers them.
+    """Tracks the true members of a simulated cluster, even those that the store forgot.
+
+    An incarnation is the number of one registration of a node.
 
     Attributes:
-        members: name -> incarnation.
-        excluded: token and incarnation of every start that was excluded.
-        losses: how often the store has lost writes.
-        forgotten: registrations that it lost or replaced, each with the number of losses by then.
-        replaced: those of them that another start has taken over, perhaps in a copied machine.
-        left: name and incarnation of every start that left by itself.
-        late: registrations that came back only after a later loss, each with the time until which
-            the cluster may be past that node.
+        members: The incarnation of each member, by name.
+        excluded: The token and incarnation of every process that was excluded.
+        losses: How often the store has lost writes.
+        forgotten: The registrations that the store lost or replaced, each with the number of losses
+            by then.
+        replaced: The forgotten registrations that another process has taken over, perhaps on a
+            copied machine.
+        left: The name and incarnation of every process that left by itself.
+        late: The registrations that came back only after a later loss, each with the time until
+            which the cluster may be ahead of that node.
     """
 
     members: dict[str, int] = field(default_factory=dict)
@@ -48,7 +52,7 @@ class Registrations:
     late: dict[tuple[str, int], float] = field(default_factory=dict)
 
     def writes_lost(self, store: SimStore) -> None:
-        """The store has lost writes."""
+        """Count a loss of writes, and mark the members that the store has lost as forgotten."""
         self.losses += 1
         self._forget_missing(store)
 
@@ -59,11 +63,11 @@ class Registrations:
                 self.forgotten.setdefault((name, incarnation), self.losses)
 
     def observe(self, served: StoreServed, current: SimStore) -> None:
-        """Note what a request changed.
+        """Update the true list of members after the store has executed a request.
 
         Args:
-            served: the request, and the store that executed it.
-            current: the store that the cluster uses. Another one is an abandoned primary, whose
+            served: The request, its reply, and the store that executed it.
+            current: The store that the cluster uses. Any other is an abandoned primary, whose
                 registrations are lost.
         """
         store = served.store
@@ -87,7 +91,7 @@ class Registrations:
                 self.members.pop(name, None)
                 self.left.add((name, incarnation))
             case Init(), _:
-                self._forget_missing(store)  # a cluster that had not formed yet begins again
+                self._forget_missing(store)  # a cluster that had not formed yet starts over
             case Exclude(id=name), Done() | Failed() if name not in store.state.members:
                 self.members.pop(name, None)
                 tombstone = store.state.excluded.get(name)
@@ -113,27 +117,31 @@ class Registrations:
         self._registered(member.id, incarnation)
 
     def store_verified(self, now_s: float) -> None:
-        """From now on late members learn from the store how far the cluster is."""
+        """End the exemption of members that returned late, once they have had time to catch up.
+
+        They can learn the cluster's state only after the store has been verified.
+        """
         self.late = {
             registered: min(until_s, now_s + _INFORMED_S)
             for registered, until_s in self.late.items()
         }
 
     def known_machines(self, world: Kernel) -> Iterator[Machine]:
-        """The machines of the members that the store has not forgotten, without impostors.
+        """Yield the machines of the members that the store remembers, without duplicates of a name.
 
-        If a forgotten one operates below the acting version, S1 notices.
+        If a forgotten member operates below the acting version, the invariant S1 notices.
         """
         for name, machine in world.machines.items():
             if name in self.members and (name, self.members[name]) not in self.forgotten:
                 yield machine
 
     def is_cut_off(self, world: Kernel, node: OperatingNode) -> bool:
-        """True for a node that the store has forgotten, and that cannot learn it.
+        """True for a node that the store has forgotten, and that cannot find that out yet.
 
-        It suspends as soon as it learns. After a loss, the quarantine outlasts a lease, so such a
-        node is no exception. But nothing waits for the lease of an ephemeral node, nor for that of
-        a node whose copy has started: to the store, the copy is a restart.
+        Such a node is exempt from checks, and suspends itself as soon as it finds out. After a
+        loss, the store waits longer than a lease, so a node with a lease needs no exemption. But
+        nothing waits for the lease of an ephemeral node, nor for that of a node whose copy has
+        started: to the store, the copy is a restart.
         """
         registered = (node.id, node.start[1])
         if world.config.lease_s and not world.config.bake_s and registered not in self.replaced:
@@ -154,7 +162,7 @@ class Registrations:
 
 
 def _has_settled_without(store: SimStore, member: Member) -> bool:
-    """True if the data version is above what the node operated at."""
+    """True if the cluster's data version has risen above the version at which a node operated."""
     record = store.state.record
     data = record.data if record is not None else None
     return data is not None and member.operating is not None and member.operating < data

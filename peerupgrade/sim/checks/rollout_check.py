@@ -1,4 +1,4 @@
-"""S15, S18, S19, S20, S25, S30, S32, S33, S35, S37: what a rollout does to the members."""
+"""Checks what rollouts do to the members (S15, S18-S20, S25, S30, S32, S33, S35, S37)."""
 
 from __future__ import annotations
 
@@ -25,17 +25,21 @@ from peerupgrade.sim.redis_servers import SimStore
 
 @dataclass(slots=True)
 class RolloutCheck:
-    """Node upgrades, by a rollout or by scripts.
+    """Checks the invariants of node upgrades, whether a rollout or a script runs them.
+
+    A turn is the upgrade of one node in a rollout, and a slot is the permission to take a node
+    down.
 
     Attributes:
-        down: members that were taken down by permission, and do not operate again yet.
-        ran: turn, step and attempt of what has run on each machine since it last lost its disk.
-        upgraded: rollout -> the turns in which a member got the rollout's version.
-        ready: node -> its last preparation that has succeeded.
-        ran_task: node -> the turn in which it has last run a task.
-        had: rollout -> node -> its token, and what was installed before the rollout changed that.
-        untried: machine -> the turn and the release that it has installed beside the serving one.
-        has_lost_slots: whether the store has ever lost writes that may have included slots.
+        down: The members that were taken down by permission, and do not operate again yet.
+        ran: The turn, step and attempt of what has run on each machine since it last lost its disk.
+        upgraded: For each rollout, the turns in which a member got the rollout's version.
+        ready: For each node, its last preparation that has succeeded.
+        ran_task: For each node, the turn in which it last ran a task.
+        had: For each rollout and node, the node's token and the version that it had before.
+        untried: For each machine, the turn and the release that it has installed beside the serving
+            one.
+        has_lost_slots: Whether the store has ever lost writes that may have included slots.
     """
 
     coverage: Coverage
@@ -49,7 +53,7 @@ class RolloutCheck:
     has_lost_slots: bool = False
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
-        """Check an event."""
+        """Check the invariants of node upgrades after one event of the simulation."""
         if isinstance(what, observed.StoreServed):
             self._check_slot_of_script(world, what)
         match what:
@@ -85,7 +89,10 @@ class RolloutCheck:
                 pass
 
     def _check_slot_of_script(self, world: Kernel, served: observed.StoreServed) -> None:
-        """Judge a slot when it is written. Its owner gets it again whenever it asks again."""
+        """Check that a script's permission to take a node down (a slot) follows the rules (S37).
+
+        Only the first grant is checked, because the owner gets the slot again whenever it asks.
+        """
         state = served.store.state
         match served.request, served.reply:
             case TakeSlot(id=name, token=""), _ if _was_just_taken(world, served.store, name):
@@ -119,9 +126,10 @@ class RolloutCheck:
             self.ran_task[machine.name] = progress.turn
 
     def _is_taken_down(self, world: Kernel, machine: Machine) -> bool:
-        """True if a node stops operating by the permission in its slot.
+        """True if a node stops operating for its upgrade, and so counts against the budget.
 
-        A store that has forgotten the slot may give another one.
+        It does not count if the store has lost its slot, because the store may then give another
+        one.
         """
         if machine.node is None:
             return False
@@ -163,7 +171,7 @@ class RolloutCheck:
         had.setdefault(machine.name, (token, progress.before))
 
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
-        """Check a rollout that has just ended."""
+        """Check that a finished task, downgrade or rollback has reached every node not skipped."""
         record, members = store.state.record, store.state.members
         if rollout.kind.keeps_versions and rollout.phase.goes_forward:
             for name in members.keys() - set(rollout.skipped):
@@ -192,7 +200,7 @@ class RolloutCheck:
                 )
 
     def turns_given(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
-        """Check the turns that a rollout has just given."""
+        """Check that the nodes which a rollout has just chosen may be taken down safely."""
         rollout, members = record.rollout, store.state.members
         assert rollout is not None
         now = (record.epoch, record.revision)
@@ -215,7 +223,7 @@ def _was_just_taken(world: Kernel, store: SimStore, name: str) -> bool:
 
 
 def _is_member(world: Kernel, machine: Machine) -> bool:
-    """False if another process is registered under the machine's name."""
+    """True if this machine's process, not another of the same name, is the registered member."""
     member = world.store.state.members.get(machine.name)
     if machine.node is None or member is None:
         return False

@@ -1,1 +1,1 @@
-"""Exhaustive exploration: every order of events in small clusters."""
+"""An explicit-state model checker that tries every order of events in small clusters."""

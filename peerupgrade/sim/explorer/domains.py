@@ -1,4 +1,4 @@
-"""How each field of the core's types counts when two clusters are compared.
+"""Says how each field of the core's types counts when the explorer compares two cluster states.
 
 A version or a flag counts by its value. A revision or an epoch counts only by how it compares with
 others, a token only by what equals it, and a time in the past not at all.
@@ -48,7 +48,11 @@ from peerupgrade.reference_model.store import LockState, StoreState
 
 
 class Domain(IntEnum):
-    """What is compared of a value; from `REVISION` on, values are renumbered by the fingerprint."""
+    """How the explorer compares a field when it decides whether two cluster states are the same.
+
+    A field is ignored, compared by value, or, from `REVISION` on, renumbered by the fingerprint so
+    that only its relation to others of its domain counts.
+    """
 
     IGNORED = -2
     VALUE = -1
@@ -191,8 +195,8 @@ _AMBIGUOUS = {"int", "float", "str", "tuple", "list", "dict", "set", "frozenset"
 
 def _domains() -> dict[tuple[type, str], Domain]:
     domains = {}
-    for domain, found in _FIELDS.items():
-        for field in found:
+    for domain, members in _FIELDS.items():
+        for field in members:
             assert isinstance(field, MemberDescriptorType)
             domains[field.__objclass__, field.__name__] = domain
     return domains
@@ -203,14 +207,14 @@ _DOMAINS = _domains()
 
 @cache
 def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
-    """The fields of a dataclass that count, each with its domain.
+    """Return the fields of a class that count when states are compared, each with its domain.
 
     Raises:
-        TypeError: a field can be compared in several ways, and the table does not say how.
+        TypeError: A field could be compared in several ways, and the table does not say how.
     """
     names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
-    found = [(name, _domain_of(_declaring(kind, name), name)) for name in names]
-    return tuple(one for one in found if one[1] is not Domain.IGNORED)
+    declared = [(name, _domain_of(_declaring(kind, name), name)) for name in names]
+    return tuple(entry for entry in declared if entry[1] is not Domain.IGNORED)
 
 
 def _declaring(kind: type, name: str) -> type:

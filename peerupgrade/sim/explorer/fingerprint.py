@@ -1,4 +1,4 @@
-"""Canonical fingerprints: equal for clusters that no node and no store could tell apart.
+"""Canonical fingerprints, equal for cluster states that no node and no store could tell apart.
 
 Theory of operation: a cluster is flattened into plain values and into values of a few *domains*
 (see `domains`), where only comparisons matter. In a domain the values are replaced by small numbers
@@ -19,7 +19,7 @@ that compare alike, so that two histories which led to the same situation have o
     NAME          tokens, generations, server processes: numbered as they appear
 
 Each machine is flattened without its name, and the machines are sorted by the result, so clusters
-that differ only in which node is which have one fingerprint, too.
+that differ only in which node is which have one fingerprint, too (symmetry reduction).
 """
 # ruff: noqa: SLF001 - two nodes are the same only if their private state is
 
@@ -58,7 +58,7 @@ _FAR = 50  # revisions jump after a verification; nothing counts on from so far 
 
 
 class _Flat:
-    """A flattened value: its plain parts, and its parts in domains."""
+    """A value flattened for a fingerprint: a list of plain items, and items to be renumbered."""
 
     __slots__ = ("domains", "plain", "values")
 
@@ -68,18 +68,18 @@ class _Flat:
         self.values: list[Any] = []
 
     def extend(self, other: _Flat) -> None:
-        """Append another flattened value."""
+        """Append the items of another flattened value."""
         self.plain += other.plain
         self.domains += other.domains
         self.values += other.values
 
     def mark(self, domain: Domain, value: Any) -> None:
-        """Append one value of a domain."""
+        """Append a value that is later renumbered within its domain, such as an epoch."""
         self.domains.append(domain)
         self.values.append(value)
 
     def add(self, value: Any) -> None:
-        """Flatten a value and append it."""
+        """Break a value of any supported type down into simple items, and append them."""
         kind = type(value)
         if kind in _UNCHANGED:
             self.plain.append(value)
@@ -99,7 +99,7 @@ class _Flat:
             self.add_fields(value)
 
     def add_fields(self, value: object) -> None:
-        """Flatten a dataclass field by field and append it."""
+        """Append the fields of a dataclass that count when cluster states are compared."""
         kind: type = type(value)
         self.plain.append(kind.__name__)
         for name, domain in compared_fields(kind):
@@ -137,7 +137,7 @@ def _flatten_once(value: object) -> _Flat:
 
 
 def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
-    """What a machine knows and waits for, without its name."""
+    """Flatten a machine's state and pending work for the fingerprint, without its name."""
     flat = _Flat()
     flat.add(host.installed)
     flat.add(host.disk)
@@ -159,7 +159,7 @@ def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
 
 
 def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
-    """True if the node has sent no newer request that replaces this one."""
+    """True if a node still awaits the reply to a request, having sent no newer one instead."""
     assert node is not None
     match requester:
         case Requester.MASTERSHIP:
@@ -218,7 +218,7 @@ def _flatten_store(state: StoreState, identity: str) -> _Flat:
 
 
 def _flatten_registration(state: StoreState, name: str) -> _Flat:
-    """What a store knows of one node."""
+    """Flatten the store's membership and exclusion entries for one node."""
     flat = _Flat()
     flat.add(state.members.get(name))
     flat.add(state.excluded.get(name))
@@ -226,14 +226,14 @@ def _flatten_registration(state: StoreState, name: str) -> _Flat:
 
 
 def _snapshots(host: Host) -> list[Snapshot]:
-    """The copies of the members that a master has, or that are on their way to it."""
-    found = [
+    """Return the snapshots of the store that a master has, or that are on their way to it."""
+    snapshots = [
         reply.reply.snapshot for reply in host.replies if isinstance(reply.reply, SnapshotRead)
     ]
     master = host.node.master if host.node is not None else None
     if master is not None and master.epoch and master.snapshot is not None:
-        found.append(master.snapshot)
-    return found
+        snapshots.append(master.snapshot)
+    return snapshots
 
 
 # --- the whole cluster ----------------------------------------------------------------------------
@@ -241,7 +241,7 @@ def _snapshots(host: Host) -> list[Snapshot]:
 
 @dataclass(frozen=True, slots=True)
 class Remarks:
-    """The part of a cluster's state that only its observer has, see `observer`."""
+    """The history that the invariant checker remembers, which belongs in a state's fingerprint."""
 
     of_hosts: Mapping[str, tuple[str | int, ...]]
     plain: tuple[str | int, ...]
@@ -249,12 +249,12 @@ class Remarks:
 
 
 def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> bytes:
-    """Return 16 bytes that are equal for clusters which behave alike from now on.
+    """Return a 16-byte hash that is equal for cluster states that behave alike from now on.
 
     Args:
-        cluster: a cluster without leases, and with one lock server.
-        remarks: what the observer remembers.
-        lagging: True while the store's copy may still take over.
+        cluster: A cluster without leases, and with one lock server.
+        remarks: The history that the invariant checker remembers.
+        lagging: True while the store's lagging replica may still take over.
     """
     assert not cluster.config.lease_s
     states = [cluster.store.state] + ([cluster.store.copy] if lagging else [])
@@ -266,14 +266,14 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
     for epoch, revision in remarks.orders:
         whole.mark(Domain.EPOCH, epoch)
         whole.mark(Domain.REVISION, revision)
-    parts = {
+    of_hosts = {
         name: _own_part(cluster, host, states, remarks) for name, host in cluster.hosts.items()
     }
-    write = _Writer(cluster, states, [whole, *parts.values(), *_copied(cluster, list(parts))])
-    rows = {name: write.row(part) for name, part in parts.items()}
-    order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _Names()(parts[name])), 2))
+    write = _Writer(cluster, states, [whole, *of_hosts.values(), *_copied(cluster, list(of_hosts))])
+    rows = {name: write.row(part) for name, part in of_hosts.items()}
+    order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _Names()(of_hosts[name])), 2))
     copied, names = _copied(cluster, order), _Names()
-    numbered = [names(flat) for flat in (whole, *(parts[name] for name in order), *copied)]
+    numbered = [names(flat) for flat in (whole, *(of_hosts[name] for name in order), *copied)]
     written = [write.row(whole), *(rows[name] for name in order), *map(write.row, copied), numbered]
     return blake2b(marshal.dumps(written, 2), digest_size=16).digest()
 
@@ -281,7 +281,7 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
 def _own_part(
     cluster: ManualCluster, host: Host, states: Sequence[StoreState], remarks: Remarks
 ) -> _Flat:
-    """Everything about one machine, wherever it is known."""
+    """Flatten everything about one machine: its own state, and what the stores know of it."""
     part = _Flat()
     part.plain += remarks.of_hosts[host.name]
     if host.flat is None:
@@ -306,7 +306,7 @@ def _own_part(
 
 
 def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
-    """Leave out the earlier tokens that no server knows: they no longer prove anything."""
+    """Blank out a node's earlier tokens that no server knows, as they no longer prove anything."""
     places = [at for at, domain in enumerate(part.domains) if domain is Domain.EARLIER_TOKEN]
     for start in range(0, len(places), EARLIER_TOKENS):
         run = places[start : start + EARLIER_TOKENS]
@@ -317,7 +317,7 @@ def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
 
 def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
     """Replace values that are compared only within one machine by their ranks."""
-    places = [at for at, found in enumerate(part.domains) if found is domain]
+    places = [at for at, marked in enumerate(part.domains) if marked is domain]
     ranks = _ranks(part.values[place] for place in places)
     for place in places:
         rank = 0 if needless else ranks[part.values[place]]
@@ -325,7 +325,7 @@ def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
 
 
 def _is_under_way(cluster: ManualCluster) -> bool:
-    """True if a message is on its way to a node: it may bring what the store has passed."""
+    """True if a message is on its way to any node, which may bring it outdated state."""
     return any(
         host.record_messages or host.member_messages or host.replies
         for host in cluster.hosts.values()
@@ -333,7 +333,7 @@ def _is_under_way(cluster: ManualCluster) -> bool:
 
 
 def _outline(record: ClusterRecord) -> _Flat:
-    """What still counts of a record that the store has reached or passed."""
+    """Flatten only the fields that still matter of a cluster record that the store has reached."""
     flat = _Flat()
     flat.add((record.acting, record.floor, record.data))
     flat.mark(Domain.NAME, record.generation)
@@ -344,7 +344,7 @@ def _outline(record: ClusterRecord) -> _Flat:
 
 
 def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
-    """What masters know of the members, with the machines in the given order."""
+    """Flatten each master's view of the members, with the machines in the given order."""
     flats, known = [], cluster.store.state.members
     for name in order:
         host, flat = cluster.hosts[name], _Flat()
@@ -371,14 +371,15 @@ def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
 def _acknowledged(
     messages: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
 ) -> list[int]:
-    """Return which members these messages say have acknowledged the floor of the record."""
+    """Return the places in `order` of the members that acknowledge the raise in these messages."""
     if record is None or not record.is_raising:
         return []
     floor = (record.epoch, record.floor_revision)
     return sorted(
-        order.index(one.id)
-        for one in messages
-        if isinstance(one, FloorAcknowledged) and (one.epoch, one.floor_revision) == floor
+        order.index(message.id)
+        for message in messages
+        if isinstance(message, FloorAcknowledged)
+        and (message.epoch, message.floor_revision) == floor
     )
 
 
@@ -388,32 +389,34 @@ _Renumbering = Callable[[Any], int]
 
 
 class _Writer:
-    """Replaces the values of a cluster's domains by small numbers that compare alike."""
+    """Renumbers revisions, epochs and the like as small numbers that keep their order."""
 
     def __init__(
         self, cluster: ManualCluster, states: Sequence[StoreState], flats: Sequence[_Flat]
     ) -> None:
-        found: dict[Domain, set[int]] = {domain: set() for domain in Domain}
+        by_domain: dict[Domain, set[int]] = {domain: set() for domain in Domain}
         for flat in flats:
             for domain, value in zip(flat.domains, flat.values, strict=True):
-                found[domain].add(value)
+                by_domain[domain].add(value)
         revisions, raises, floors = (
-            sorted(found[domain]) for domain in (Domain.REVISION, Domain.RAISE, Domain.FLOOR)
+            sorted(by_domain[domain]) for domain in (Domain.REVISION, Domain.RAISE, Domain.FLOOR)
         )
         records = [state.record for state in states if state.record is not None]
         revision = min((record.revision for record in records), default=0)
         epoch = min((record.epoch for record in records), default=0)
         apart = _is_under_way(cluster)
         members, now_ms = cluster.store.state.members_revision, cluster.store_now_ms
-        verifications = _ranks({-1, 0} | found[Domain.VERIFIED] | found[Domain.VERIFICATION])
-        running = found[Domain.VERIFICATION] - {0}
+        verifications = _ranks(
+            {-1, 0} | by_domain[Domain.VERIFIED] | by_domain[Domain.VERIFICATION]
+        )
+        running = by_domain[Domain.VERIFICATION] - {0}
         numbers: Mapping[Domain, _Renumbering] = {
             Domain.REVISION: _counted_on(revisions, revision, apart=apart),
             Domain.RAISE: partial(bisect_left, raises),
             Domain.FLOOR: lambda at: 1000 * bisect_left(floors, at) + bisect_left(revisions, at),
             Domain.CONFIRMED: partial(bisect_right, raises),
             Domain.ACKNOWLEDGED: partial(bisect_right, floors),
-            Domain.EPOCH: _counted_on(found[Domain.EPOCH], epoch, apart=apart),
+            Domain.EPOCH: _counted_on(by_domain[Domain.EPOCH], epoch, apart=apart),
             Domain.MEMBERS: lambda revision: revision - members,
             Domain.VERIFIED: verifications.__getitem__,
             Domain.VERIFICATION: verifications.__getitem__,
@@ -425,7 +428,7 @@ class _Writer:
         self._numbers = [numbers.get(domain, _nothing) for domain in Domain if domain >= 0]
 
     def row(self, flat: _Flat) -> list[object]:
-        """Return all of a flattened value but its names."""
+        """Return a flattened value with its counters renumbered, and without its names."""
         numbers = self._numbers
         values = [numbers[d](v) for d, v in zip(flat.domains, flat.values, strict=True)]
         return [*flat.plain, *values]
@@ -436,13 +439,13 @@ def _nothing(value: object) -> int:
 
 
 class _Names:
-    """Numbers names in the order of their appearance."""
+    """Numbers tokens and ids in order of appearance, so that their actual values do not matter."""
 
     def __init__(self) -> None:
         self._numbers = {"": 0}
 
     def __call__(self, flat: _Flat) -> list[int]:
-        """Return the numbers of the names in a flattened value."""
+        """Return a number for each token or id in a flattened value, the same for equal ones."""
         numbers = self._numbers
         return [
             numbers.setdefault(value, len(numbers))
@@ -456,12 +459,14 @@ def _ranks(values: Iterable[int]) -> dict[int, int]:
 
 
 def _counted_on(values: Iterable[int], counter: int, *, apart: bool) -> _Renumbering:
-    """Number the values of a counter: those that it may still reach keep their distance.
+    """Return a function that renumbers a counter's values, such as revisions, canonically.
+
+    Values that the counter may still reach keep their distance from it.
 
     Args:
-        values: all that occur.
-        counter: the lowest value from which a server may count on.
-        apart: True if the order of those below matters, because some are still under way.
+        values: All values that occur in the cluster.
+        counter: The lowest value from which a server may continue to count.
+        apart: Whether the order of lower values matters, because messages are still under way.
     """
     ranks = _ranks(value for value in values if value < counter) if apart else {}
     return lambda value: (

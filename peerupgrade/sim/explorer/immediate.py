@@ -1,4 +1,4 @@
-"""Partial-order reduction: the events that happen immediately instead of in every possible order.
+"""Partial-order reduction: events that the explorer runs at once, not in every possible order.
 
 `ClusterConfig.immediate` names them. Each is an event that nobody else can notice, or one whose
 delay is the same as the delay of what led to it.
@@ -17,7 +17,7 @@ from peerupgrade.sim.explorer.manual_host import Host, Move
 def immediate_event(
     host: Host, kinds: AbstractSet[str], store: StoreState, clock_s: float
 ) -> Move | None:
-    """Return an event of a host that must not wait, if there is one."""
+    """Return a host's next event that the explorer runs at once without branching, or None."""
     if not host.awake:
         return None
     for event in host.possible(clock_s):
@@ -37,7 +37,7 @@ def _is_immediate(host: Host, kind: str, kinds: AbstractSet[str]) -> bool:
 
 
 def _allows_switch(host: Host) -> bool:
-    """True if the node may operate at another version once this is on its disk."""
+    """True if the state that a host is saving lets it operate at another version once on disk."""
     saving, saved = host.saving, host.disk.record
     assert saving is not None
     if saving.record is None:
@@ -73,7 +73,7 @@ def _changes_nothing(request: requests.Request, store: StoreState) -> bool:
 
 
 def queue_newest(host: Host, message: Broadcast) -> None:
-    """Queue a message for a node that sleeps, without those that it makes obsolete.
+    """Queue a broadcast for a paused or stalled node, dropping those that it makes obsolete.
 
     Changes of members are not queued: their subscriber reads all members when it wakes up.
     """

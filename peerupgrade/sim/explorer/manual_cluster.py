@@ -50,13 +50,14 @@ _SETTLE_EVENTS_MAX = 2000
 
 @dataclass(frozen=True, slots=True)
 class ClusterConfig:
-    """The size and the settings of a cluster.
+    """The size and the settings of a cluster that the explorer steps through.
 
     Attributes:
-        immediate: what happens without an event of its own: kinds of events, names of requests,
-            and kinds of commits. "read" stands for all requests that change nothing in the store.
-            A write to disk is never immediate if it allows a node to change its version. "newest":
-            a paused or stalled node later receives only the newest of what it missed.
+        immediate: The events that run at once instead of in every order: kinds of events, names of
+            requests, and kinds of commits. "read" stands for all requests that change nothing in
+            the store. A write to disk is never immediate if it allows a node to change its version.
+            With "newest", a paused or stalled node later receives only the newest of what it
+            missed.
     """
 
     hosts: int = 3
@@ -68,7 +69,7 @@ class ClusterConfig:
 
 
 class ServedRequest(NamedTuple):
-    """A request that the store has executed, with the record before and after it."""
+    """A request that the store has executed, with the cluster record before and after it."""
 
     sender: str
     request: Request
@@ -80,11 +81,11 @@ class ServedRequest(NamedTuple):
 
 @dataclass(slots=True)
 class Journal:
-    """What was done at the store and at the nodes.
+    """A log of what an explored cluster has done, for the checks of the invariants.
 
     Attributes:
-        served: requests that the store has executed.
-        operated: nodes that began to operate at a version, or stopped, and why.
+        served: The requests that the store has executed.
+        operated: The nodes that began to operate at a version, or stopped, and why.
     """
 
     served: list[ServedRequest] = field(default_factory=list)
@@ -93,7 +94,11 @@ class Journal:
 
 @dataclass(slots=True)
 class ManualCluster:
-    """The cluster. `hosts` and `store` are shared with clones: only the methods may change them."""
+    """A simulated cluster in which the caller chooses which pending event happens next.
+
+    `hosts` and `store` are shared with clones until they change (copy on write), so only the
+    methods may change them.
+    """
 
     config: ClusterConfig
     hosts: dict[str, Host] = field(default_factory=dict)
@@ -107,7 +112,7 @@ class ManualCluster:
         self.store = SimStore(self.config.with_replica)
 
     def clone(self) -> ManualCluster:
-        """Return a cluster that changes independently."""
+        """Return a cheap copy of the cluster that changes independently."""
         self._owned, self._owns_servers = frozenset(), False
         cluster = copy(self)
         cluster.hosts, cluster._journal = dict(self.hosts), Journal()  # noqa: SLF001 - its own class
@@ -129,17 +134,17 @@ class ManualCluster:
 
     @property
     def clock_s(self) -> float:
-        """The clock of every node."""
+        """The simulated time in seconds, as the clock of every node shows it."""
         return 1000.0 + self.now_s
 
     @property
     def store_now_ms(self) -> int:
-        """The store's clock."""
+        """The simulated time in milliseconds on the store's clock."""
         return self.store.now_ms(self.now_s)
 
     @property
     def lock_held(self) -> bool:
-        """True while no node can become master."""
+        """True while the master's lock is held, so that no other node can become master."""
         lock = self.store.state.lock
         return bool(lock.token) and self.store_now_ms < lock.until_ms
 
@@ -155,7 +160,7 @@ class ManualCluster:
         ]
 
     def possible(self) -> list[Move]:
-        """Return everything that can happen next by itself, in a fixed order."""
+        """Return all events that can happen next without an operator or fault, in a fixed order."""
         events = []
         for host in self.hosts.values():
             events += numbered("store", host.name, host.asked)
@@ -164,14 +169,14 @@ class ManualCluster:
         return events
 
     def take_journal(self) -> Journal:
-        """Return what has happened since the last call."""
+        """Return the store requests and version switches since the last call, and clear them."""
         journal, self._journal = self._journal, Journal()
         return journal
 
     # --- events -----------------------------------------------------------------------------------
 
     def do(self, event: Move) -> None:
-        """Make one of the possible events happen."""
+        """Make one of the `possible` events happen, followed by those configured as immediate."""
         self._do(event)
         self._do_immediate()
 
@@ -196,7 +201,7 @@ class ManualCluster:
                 self._feed(host, host.finish(event.kind))
 
     def _do_immediate(self) -> None:
-        """Make everything happen that is immediate by the configuration."""
+        """Run all pending events of the kinds that `ClusterConfig.immediate` names."""
         kinds = self.config.immediate
         names = [*self.hosts] if kinds else []
         for _ in range(_SETTLE_EVENTS_MAX):
@@ -220,7 +225,9 @@ class ManualCluster:
         match effect:
             case effects.CallStore():
                 asked = Asked(host.life, effect, self.clock_s)
-                host.asked = tuple(sorted((*host.asked, asked), key=lambda one: one.call.requester))
+                host.asked = tuple(
+                    sorted((*host.asked, asked), key=lambda waiting: waiting.call.requester)
+                )
                 if effect.requester is effects.Requester.MEMBERSHIP:
                     host.called = effect.call
             case effects.SendToMaster(message):
@@ -300,17 +307,17 @@ class ManualCluster:
     # --- commands: nodes --------------------------------------------------------------------------
 
     def add(self, name: str, installed: Version, lowest: Version) -> None:
-        """Add a machine without starting it."""
+        """Add a machine to the explored cluster, without starting its node."""
         self.hosts[name] = Host(name, installed, lowest, Draws(len(self.hosts) + 1))
         self._owned |= {name}
 
     def install(self, name: str, installed: Version, lowest: Version) -> None:
-        """Replace the software on the disk; the next start runs it."""
+        """Install another release on a simulated machine; its next start runs that release."""
         host = self._own(name)
         host.installed, host.lowest = installed, lowest
 
     def start(self, name: str) -> None:
-        """Start the process with the installed software."""
+        """Start the node on a simulated machine, with the installed release."""
         host = self._own(name)
         assert host.node is None
         host.life += 1
@@ -331,7 +338,7 @@ class ManualCluster:
         return NodeCore(config, MastershipConfig(1, self.config.ttl_s), host.disk, host.draws)
 
     def kill(self, name: str, *, lose_requests: bool = False) -> None:
-        """Kill the process (SIGKILL). Its requests still arrive unless they are lost, too."""
+        """Kill a node as with SIGKILL; its sent requests still arrive, unless `lose_requests`."""
         host = self._own(name)
         host.end_process()
         if lose_requests:
@@ -343,23 +350,23 @@ class ManualCluster:
         self._do_immediate()
 
     def pause(self, name: str) -> None:
-        """Pause the process (SIGSTOP): its requests arrive, the answers wait."""
+        """Pause a node as with SIGSTOP; its requests still arrive, but the answers wait."""
         host = self._own(name)
         host.paused, host.slept_at_call = True, host.called
 
     def resume(self, name: str) -> None:
-        """Resume the process (SIGCONT). It subscribes again, and first gets what had arrived."""
+        """Resume a paused node, which gets the waiting messages and then subscribes again."""
         host = self._own(name)
         host.paused = False
         self._resubscribe(host)
         self._do_immediate()
 
     def stall(self, name: str) -> None:
-        """Stall the subscriptions of a node, but not its requests."""
+        """Delay the store's broadcasts to a node until `unstall`; its requests still work."""
         self._own(name).stalled = True
 
     def unstall(self, name: str) -> None:
-        """Let the subscriptions deliver everything that waited, however old."""
+        """Deliver all broadcasts that were delayed for a node, however old they are."""
         self._own(name).stalled = False
         self._do_immediate()
 
@@ -371,20 +378,23 @@ class ManualCluster:
     # --- commands: the store and time -------------------------------------------------------------
 
     def replicate(self) -> None:
-        """Bring the copy up to date: a failover keeps what is in it."""
+        """Bring the store's replica up to date, so that a failover keeps all writes so far."""
         self._own_servers().replicate()
 
     def cut_replica(self) -> None:
-        """Cut the copy off: from now on it falls behind and confirms nothing."""
+        """Cut the store's replica off, so that it falls behind and confirms no writes."""
         self._own_servers().replica_up = False
 
     def reconnect_replica(self) -> None:
-        """Connect the copy again, and bring it up to date."""
+        """Reconnect the store's replica, and bring it up to date."""
         self._own_servers().replica_up = True
         self.store.replicate()
 
     def fail_over(self) -> None:
-        """Replace the server by the copy, with what that has; all subscriptions are renewed."""
+        """Fail over to the replica, losing the writes that had not reached it.
+
+        All nodes subscribe to broadcasts again.
+        """
         self._own_servers().lose()
         self.store.replica_up = True
         self._reconnect_all()
@@ -395,13 +405,13 @@ class ManualCluster:
         self._do_immediate()
 
     def pass_time(self, seconds: float) -> None:
-        """Advance the clock; nothing happens, but timers become possible."""
+        """Advance the simulated clock, which makes timers due but does not fire them."""
         self.now_s += seconds
         for name in self.hosts:
             self._own(name)  # other timers are due: its fingerprint has changed
 
     def drop_orphaned_requests(self) -> None:
-        """Lose the requests of processes that are gone."""
+        """Discard the pending store requests of node processes that have ended."""
         for name, host in list(self.hosts.items()):
             if any(asked.life != host.life or host.node is None for asked in host.asked):
                 owned = self._own(name)
@@ -411,7 +421,7 @@ class ManualCluster:
     # --- without faults ---------------------------------------------------------------------------
 
     def settle(self) -> None:
-        """Let everything that is under way end, while time stands still."""
+        """Run all pending events and due timers until none is left, without advancing the clock."""
         for _ in range(_SETTLE_EVENTS_MAX):
             event = next((event for event in self.possible() if self._is_due(event)), None)
             if event is None:
@@ -425,7 +435,7 @@ class ManualCluster:
         return self.hosts[event.host].timers[event.timer].at_s <= self.clock_s
 
     def live(self, seconds: float) -> None:
-        """Let time pass, and everything happen when it is due."""
+        """Run the cluster without faults for some simulated seconds."""
         self.settle()
         for _ in range(round(seconds / _TICK_S)):
             self.pass_time(_TICK_S)

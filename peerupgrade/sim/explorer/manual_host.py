@@ -16,7 +16,10 @@ SOON_S = 0.3  # a timer this near may fire although the clock stands still
 
 
 class Move(NamedTuple):
-    """Something that can happen; `which` counts the messages that wait for the same."""
+    """An event that the explorer can choose next, such as a delivery, a timer or a fault.
+
+    `which` is an index if several messages of the same kind are waiting.
+    """
 
     kind: str
     host: str
@@ -26,13 +29,13 @@ class Move(NamedTuple):
 
 @dataclass(slots=True)
 class Draws:
-    """A random generator without randomness: the shortest wait, and numbers that never repeat."""
+    """A predictable stand-in for a random generator: shortest waits, and unique numbers."""
 
     host: int
     count: int = 0
 
     def uniform(self, a: float, b: float) -> float:
-        """Return the lower bound."""
+        """Return `a` instead of a random number between `a` and `b`."""
         return a
 
     def getrandbits(self, k: int, /) -> int:
@@ -52,21 +55,22 @@ class Asked:
 
 @dataclass(slots=True)
 class Host:
-    """One machine.
+    """One machine of an explored cluster: its disk, its node, and the node's pending work.
 
     Attributes:
-        life: number of the process that runs or ran last.
-        stalled: its subscriptions deliver nothing.
-        stopped: the process ended in order.
-        slept_at_call: the newest membership request when it was paused, until the store answers a
-            later one.
-        called: number of its newest membership request.
-        asked, replies: requests on their way to the store, and answers on their way back.
-        locking: requests on their way to lock servers.
-        saving, switching, draining: work that the process waits for.
-        shown: the version whose provisional behaviour the operations that still drain may show.
-        record_messages, member_messages: broadcasts on their way, by their channel.
-        flat: the fingerprint's cache.
+        life: The number of the process that runs or ran last.
+        stalled: Whether broadcasts to it are delayed.
+        stopped: Whether the process ended gracefully.
+        slept_at_call: The number of the newest membership request when the process was paused,
+            until the store answers a later one.
+        called: The number of its newest membership request.
+        asked, replies: The requests on their way to the store, and the answers on their way back.
+        locking: The requests on their way to lock servers.
+        saving, switching, draining: The disk write, callbacks and old operations that the process
+            waits for.
+        shown: The version whose provisional behaviour the operations that still drain may show.
+        record_messages, member_messages: The broadcasts on their way, by their channel.
+        flat: The cached input of the fingerprint.
     """
 
     name: str
@@ -96,7 +100,7 @@ class Host:
     flat: Any = None
 
     def clone(self) -> Host:
-        """Return a host that changes independently."""
+        """Return a copy of this simulated machine that changes independently."""
         host = copy(self)
         host.flat = None
         host.timers = dict(self.timers)
@@ -111,14 +115,14 @@ class Host:
         return self.node is not None and not self.paused
 
     def end_process(self) -> None:
-        """Drop the process, and everything that it waits for."""
+        """End the machine's node process, and discard its pending replies, work and timers."""
         self.node, self.watching, self.paused, self.slept_at_call = None, False, False, None
         self.replies, self.record_messages, self.member_messages = (), (), ()
         self.saving = self.switching = self.draining = self.shown = None
         self.timers.clear()
 
     def possible(self, clock_s: float) -> Iterator[Move]:
-        """Everything that can happen next to the running process."""
+        """Yield the events that can happen next on this machine: deliveries, work and timers."""
         yield from numbered("reply", self.name, self.replies)
         if self.record_messages and not self.stalled:
             yield Move("received", self.name, 0)
@@ -136,7 +140,10 @@ class Host:
                 yield Move("timer", self.name, timer=timer.timer)
 
     def begin(self, work: effects.Effect) -> None:
-        """Begin something that ends with an event of its own, or interrupt it."""
+        """Record work that the node has asked for, such as a disk write, as pending.
+
+        A later event ends the work.
+        """
         match work:
             case effects.CallLock():
                 self.locking = (*self.locking, work)
@@ -154,7 +161,7 @@ class Host:
                 raise AssertionError(f"no program here does that: {work}")
 
     def finish(self, kind: str) -> inputs.Input:
-        """End the work that the event `kind` is about, and return what the node learns."""
+        """End pending work ("saved", "switched" or "drained"); return the node's input for it."""
         match kind:
             case "saved":
                 state, self.saving = self.saving, None
@@ -176,5 +183,5 @@ class Host:
 
 
 def numbered(kind: str, host: str, waiting: Sequence[object]) -> list[Move]:
-    """Return one event for each message that waits."""
+    """Return an explorer event of the given kind for each message that waits at a host."""
     return [Move(kind, host, index) for index in range(len(waiting))]

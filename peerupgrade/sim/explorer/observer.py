@@ -1,4 +1,4 @@
-"""Judges every event in a cluster by the invariants.
+"""Checks the invariants after every event that the explorer tries.
 
 Theory of operation: an `Observer` sees everything, and keeps only what the invariants need, so that
 situations reached in different ways can be equal. It is immutable: `judge` returns the next one, or
@@ -26,18 +26,19 @@ from peerupgrade.sim.explorer.manual_host import Host
 
 @dataclass(frozen=True, slots=True)
 class Observer:
-    """What the invariants need to know of the past.
+    """The history of an explored cluster, reduced to what the invariants need to know.
 
     Attributes:
-        operated: how far each node has come.
-        members: nodes that were admitted, and have neither left nor been excluded.
-        forgotten: members whose registration the store has lost.
-        excluded: token and incarnation of every start that was excluded.
-        held: a hold was acknowledged and not released.
-        lost: the store has lost writes.
-        converted: the highest data version that was ever committed.
-        newest: the highest epoch, and the highest revision that was committed in it.
-        completed: the upgrades that were called complete.
+        operated: For each node, the last version at which it operated, with the number of
+            downgrades before that.
+        members: The nodes that were admitted, and have neither left nor been excluded.
+        forgotten: The members whose registration the store has lost.
+        excluded: The token and registration number of every process that was excluded.
+        held: Whether a hold was acknowledged and not released.
+        lost: Whether the store has lost writes.
+        converted: The highest data version that was ever committed.
+        newest: The highest epoch, and the highest revision that was committed in it.
+        completed: The upgrades that were declared complete.
     """
 
     operated: Mapping[str, invariants.ActingOrder] = field(default_factory=dict)
@@ -52,7 +53,7 @@ class Observer:
 
     @classmethod
     def of(cls, cluster: ManualCluster) -> Observer:
-        """Return the observer of a cluster in which no fault has struck yet."""
+        """Return the initial history for a cluster in which no fault has struck yet."""
         record = cluster.store.state.record
         assert record is not None
         return cls(
@@ -65,7 +66,7 @@ class Observer:
         )
 
     def remarks(self, cluster: ManualCluster) -> Remarks:
-        """Return what the fingerprint of the cluster must contain of this."""
+        """Return this history in the form in which it enters the fingerprint of a cluster state."""
         of_hosts = {
             name: (str(self.operated.get(name)), name in self.members, name in self.forgotten)
             for name in cluster.hosts
@@ -76,10 +77,10 @@ class Observer:
 
 
 def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Observer:
-    """Check what an event did, and return the next observer.
+    """Check the invariants after an event, and return the history updated with its journal.
 
     Raises:
-        ViolationError: an invariant does not hold.
+        ViolationError: An invariant does not hold.
     """
     for served in journal.served:
         observer = _after_request(cluster, observer, served)
@@ -91,9 +92,9 @@ def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Obser
 
 
 def writes_lost(cluster: ManualCluster, observer: Observer) -> Observer:
-    """Return the observer after a failover, a restart or a flush that lost writes.
+    """Return the checker's history, updated for a store that has just lost writes.
 
-    A hold must come back if the copy had it or a member has it on its disk.
+    A hold is still expected if the replica had it or a member has it on its disk.
     """
     records = [cluster.store.state.record, *(host.disk.record for host in cluster.hosts.values())]
     held = observer.held and any(record is not None and record.hold for record in records)
@@ -117,9 +118,10 @@ def _check_moment(cluster: ManualCluster, observer: Observer) -> None:
 
 
 def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:
-    """True for a node of policy freeze that the store has forgotten, and that cannot learn it.
+    """True for a node without a lease that the store has forgotten, and that cannot know it.
 
-    No rule can protect it, because nothing in the store knows of it. It suspends once it learns.
+    No rule can protect such a node, because nothing in the store knows of it. It suspends itself
+    once it finds out.
     """
     forgotten = host.name in observer.forgotten and not cluster.config.lease_s
     return forgotten and host.slept_at_call is not None
@@ -128,7 +130,7 @@ def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:
 def _oldest_format(
     cluster: ManualCluster, observer: Observer, record: ClusterRecord
 ) -> Version | None:
-    """Return the oldest format in which a record can be.
+    """Return the oldest format that a shared document can have, or None if that is unknown.
 
     With a replica, converted data stays converted. A single server that forgets acknowledged writes
     forgets converted data, too, and nothing protects from that.

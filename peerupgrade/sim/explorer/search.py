@@ -1,4 +1,4 @@
-"""Searches every order of events in small worlds.
+"""Searches every order of events in small simulated clusters, called worlds.
 
 Theory of operation: a breadth-first search. After each move the invariants are checked. A world is
 skipped if one with the same key was reached with at least as many faults left: everything that can
@@ -68,13 +68,14 @@ WORLDS = {
 
 @dataclass(slots=True)
 class Result:
-    """What a search has found.
+    """The outcome of exploring every order of events in one small cluster.
 
     Attributes:
-        reached: commits and faults -> how often they happened.
-        recovered: number of worlds from which the upgrade completed by itself.
-        named: the reasons that kept the others from it -> how often.
-        problem: the violation, and `path` the moves that lead to it.
+        reached: How often each kind of commit and fault happened.
+        recovered: The number of sampled states from which the upgrade completed by itself.
+        named: How often each blocker kept it from completing in the other sampled states.
+        problem: The violation of an invariant, or "" if there was none.
+        path: The moves that lead to the violation.
     """
 
     config: Config
@@ -90,7 +91,7 @@ class Result:
 
     @property
     def missing(self) -> list[str]:
-        """What the search should have reached and did not: it proves nothing then."""
+        """The expected commits and faults that never happened, so that the search is void."""
         wanted = ["raised", "settled", "converted", "completed"]
         wanted += [] if self.config.begins_before else ["upgrade began", "floor"]
         faults = self.config.faults
@@ -103,7 +104,7 @@ class Result:
 
 
 class _Seen:
-    """The worlds that were reached, numbered, each with the move that led to it."""
+    """The cluster states that the search has visited, each with the move that led to it."""
 
     def __init__(self) -> None:
         self._faults: dict[bytes, list[Faults]] = {}
@@ -113,7 +114,10 @@ class _Seen:
         return len(self._origins)
 
     def number(self, key: bytes, world: SmallWorld, before: int, move: Move | None) -> int | None:
-        """Number a new world; None if an earlier one covers it."""
+        """Register a state and return its number, or None if it need not be explored again.
+
+        That is so if an equal state was reached with at least as many faults left.
+        """
         known = self._faults.setdefault(key, [])
         if any(faults.cover(world.faults) for faults in known):
             return None
@@ -122,7 +126,7 @@ class _Seen:
         return len(self._origins) - 1
 
     def path(self, number: int) -> list[Move]:
-        """Return the moves that led to a world."""
+        """Return the moves that led from the initial state to the state with this number."""
         path: list[Move] = []
         number, move = self._origins[number]
         while move is not None:
@@ -134,12 +138,13 @@ class _Seen:
 def explore(
     config: Config, sample: int = 1000, progress: Callable[[Result, int], None] | None = None
 ) -> Result:
-    """Search a small world until its end or the first violation.
+    """Explore all states of a small cluster breadth-first, stopping at the first violation.
 
     Args:
-        config: the small world.
-        sample: check the recovery from one world in this many, and from every last one.
-        progress: called now and then with the number of worlds that are left.
+        config: The size of the cluster, and the faults that may strike.
+        sample: From one state in this many, and from every final state, it is also checked that the
+            upgrade completes once the faults stop.
+        progress: Is called now and then with the result so far and the number of states left.
     """
     result, began_s, seen = Result(config), perf_counter(), _Seen()
     start = formed(config)
@@ -169,13 +174,14 @@ _counters: MutableSequence[int] = [0, 0, 0]
 def explore_all(
     names: Sequence[str], sample: int, processes: int, progress: Callable[[int, int, int], None]
 ) -> Iterator[tuple[str, Result]]:
-    """Search several of `WORLDS`, each in a process of its own, and yield the results in order.
+    """Explore several small clusters in parallel processes, and yield the results in order.
 
     Args:
-        names: the names of the worlds.
-        sample: check the recovery from one world in this many.
-        processes: number of processes at a time. An interruption ends them all.
-        progress: called with the index of a world, the number of its states, and of those left.
+        names: The names of the clusters in `WORLDS`.
+        sample: Recovery is checked from one state in this many.
+        processes: The number of processes at a time. An interruption ends them all.
+        progress: Is called with the index of a cluster, the number of its visited states, and the
+            number of states left.
     """
     context = get_context("spawn")
     counters = context.RawArray("Q", 2 * len(names) + 1)
@@ -221,7 +227,7 @@ def _expand(
     result: Result,
     sample: int,
 ) -> bool:
-    """Search what can follow one world; False at the first problem."""
+    """Try every move from one state, and queue the new states; return False on a violation."""
     key, continues = world.key, False
     for move in world.moves():
         result.transitions += 1
@@ -252,7 +258,10 @@ def _count(result: Result, move: Move, journal: Journal) -> None:
 
 
 def _check_recovery(world: SmallWorld, result: Result) -> str:
-    """Return what is wrong if the upgrade does not complete without faults and names no reason."""
+    """Return a violation if, without further faults, the upgrade is stuck with no blocker.
+
+    Otherwise count the outcome in `result`, and return "".
+    """
     world = copy(world)
     world.cluster = cluster = world.cluster.clone()
     try:
@@ -272,7 +281,7 @@ def _check_recovery(world: SmallWorld, result: Result) -> str:
 
 
 def _recovers(world: SmallWorld) -> bool:
-    """True if the upgrade completes."""
+    """End all faults, act as an operator would, and return whether the upgrade completes."""
     cluster = world.cluster
     if world.lagging:
         cluster.reconnect_replica()
@@ -308,7 +317,7 @@ def _maintain(world: SmallWorld, host: Host) -> None:
 
 
 def story(config: Config, path: list[Move]) -> list[str]:
-    """Describe what happens on a path, one line for each move."""
+    """Replay a sequence of explorer moves, and describe each of them in one line."""
     world, lines = formed(config), []
     for number, move in enumerate(path, 1):
         what = _description(world, move)
@@ -317,7 +326,7 @@ def story(config: Config, path: list[Move]) -> list[str]:
         except (ViolationError, AssertionError):
             lines.append(f"{number:3d}  {what}")
             break
-        outcomes = [outcome(one.request, one.reply) for one in journal.served]
+        outcomes = [outcome(served.request, served.reply) for served in journal.served]
         outcomes += [of_effect(name, effect) for name, effect in journal.operated]
         lines.append(f"{number:3d}  {'; '.join([what, *filter(None, outcomes)])}")
     return lines

@@ -1,4 +1,4 @@
-"""Small worlds: a cluster, an observer, and the faults that may still strike.
+"""The states of the explorer: a small cluster, its history, and the faults that may still strike.
 
 Theory of operation: a world begins as a cluster that has formed and settled at the first version.
 `moves` lists everything that can happen next: what is under way, what operators do (they give every
@@ -58,7 +58,7 @@ STRIKES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "
 
 
 class Grain(StrEnum):
-    """How much happens in one event."""
+    """How much the explorer does in one event; a coarser grain leaves fewer orders to try."""
 
     FINE = "fine"
     MEDIUM = "medium"
@@ -81,10 +81,10 @@ class Faults:
     """How many faults of each kind may still strike.
 
     Attributes:
-        crashes, pauses: of a process.
-        losses: of the store's last writes.
-        stalls: of a node's subscriptions.
-        put_backs: careful operators return a node to the version before.
+        crashes, pauses: The crashes and pauses of a node's process.
+        losses: The losses of the store's last writes.
+        stalls: The delays of all broadcasts to a node.
+        put_backs: The times that a careful operator returns a node to the previous version.
     """
 
     crashes: int = 0
@@ -94,22 +94,23 @@ class Faults:
     put_backs: int = 0
 
     def cover(self, other: Faults) -> bool:
-        """True if at least as many of each kind are left as in `other`."""
-        return all(getattr(self, one.name) >= getattr(other, one.name) for one in fields(Faults))
+        """True if at least as many faults of each kind are left as in `other`."""
+        return all(getattr(self, kind.name) >= getattr(other, kind.name) for kind in fields(Faults))
 
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """The size of a small world.
+    """The size of a small cluster to explore, and the faults that may strike it.
 
     Attributes:
-        in_place: software is replaced under the running process, without a restart.
-        swift: a node that stops for other software starts again before anything else happens.
-        with_replica: writes are lost by failovers, otherwise by a restart of the only server.
-        lost_writes: the maximum number of writes that a loss takes.
-        begins_before: start when every node has the next version and the master is about to make
-            this commit. That leaves room for more faults.
-        probation: operators have upgraded all nodes during a rollout that has a probation.
+        in_place: Whether software is replaced under the running process, without a restart.
+        swift: Whether a node that stops for other software starts again before anything else
+            happens.
+        with_replica: Whether writes are lost by failovers, or else by a restart of the only server.
+        lost_writes: The maximum number of writes that a loss takes.
+        begins_before: If given, the search starts when every node has the next version and the
+            master is about to make this kind of commit. That leaves room for more faults.
+        probation: Whether operators have upgraded all nodes during a rollout that has a probation.
     """
 
     nodes: int = 3
@@ -126,7 +127,7 @@ class Config:
 
 @dataclass(slots=True)
 class SmallWorld:
-    """A cluster, its observer, and the faults that are left."""
+    """One state of the explorer: a cluster, its checked history, and the faults that are left."""
 
     config: Config
     cluster: ManualCluster
@@ -136,7 +137,7 @@ class SmallWorld:
 
     @property
     def key(self) -> bytes:
-        """Equal for worlds that behave alike from now on, given the same faults."""
+        """A hash that is equal for states that behave alike from now on, given the same faults."""
         return fingerprint(self.cluster, self.observer.remarks(self.cluster), lagging=self.lagging)
 
     @property
@@ -155,7 +156,7 @@ class SmallWorld:
     # --- what can happen next ---------------------------------------------------------------------
 
     def moves(self) -> list[Move]:
-        """Return everything that can happen next."""
+        """Return all possible next moves: pending events, operator actions, faults, or a wait."""
         events = [event for event in self.cluster.possible() if not self._is_by_clock(event)]
         moves = [*events, *self._operator_moves(), *self._fault_moves()]
         if self.lagging:
@@ -167,10 +168,10 @@ class SmallWorld:
         return moves
 
     def _moves_before_loss(self, moves: list[Move]) -> list[Move]:
-        """Return the moves that matter while the store loses writes.
+        """Filter the moves to those that matter while the replica lags before a failover.
 
-        The first one must write something: a move that writes nothing could as well have happened
-        before. After the last lost write, only moves that write nothing remain.
+        The first move must write something, because one that writes nothing could as well have
+        happened before. After the last lost write, only moves that write nothing remain.
         """
         lost = self._lost_writes()
         if lost == 0:
@@ -186,7 +187,7 @@ class SmallWorld:
         return event.timer in _BY_THE_CLOCK
 
     def _awaits_clock(self) -> bool:
-        """True if something continues only when time passes."""
+        """True if the cluster has work that continues only when time passes, such as a timer."""
         now_ms, state = self.cluster.store_now_ms, self.cluster.store.state
         if now_ms < state.quarantine_until_ms:
             return True
@@ -235,7 +236,7 @@ class SmallWorld:
             yield Move("lag", "")
 
     def _lost_writes(self) -> int:
-        """Return the number of revisions that a loss would take."""
+        """Return the number of the store's writes that a failover to the replica would lose now."""
         state, kept = self.cluster.store.state, self.cluster.store.copy
         assert state.record is not None
         assert kept.record is not None
@@ -264,10 +265,10 @@ class SmallWorld:
     # --- moves ------------------------------------------------------------------------------------
 
     def after(self, move: Move) -> tuple[SmallWorld, Journal]:
-        """Return the world after a move, and what happened in it.
+        """Return a new state with the move applied, and the log of what the move did.
 
         Raises:
-            ViolationError: an invariant does not hold in it.
+            ViolationError: The move breaks an invariant.
         """
         world = copy(self)
         world.cluster = self.cluster.clone()
@@ -277,7 +278,7 @@ class SmallWorld:
         return world, journal
 
     def do(self, move: Move) -> None:
-        """Make a move in this world."""
+        """Apply a move to this state in place, without checking the invariants."""
         cluster, name = self.cluster, move.host
         match move.kind:
             case "start":
@@ -342,7 +343,7 @@ class SmallWorld:
         self.faults = replace(self.faults, **{fault: getattr(self.faults, fault) - 1})
 
     def _wait(self) -> None:
-        """Let seconds pass. A running master stays master."""
+        """Advance the clock by several seconds, during which a running master keeps its lock."""
         cluster = self.cluster
         cluster.drop_orphaned_requests()
         for _ in range(round(_WAIT_S / _EXTEND_S)):
@@ -357,7 +358,7 @@ class SmallWorld:
 
 
 def formed(config: Config) -> SmallWorld:
-    """Return a cluster that has settled at the first version."""
+    """Return the explorer's initial state: a cluster that operates at its first version."""
     cluster_config = ClusterConfig(
         hosts=config.nodes,
         with_replica=config.with_replica,
@@ -380,7 +381,7 @@ def formed(config: Config) -> SmallWorld:
 
 
 def _roll_out(cluster: ManualCluster, config: Config) -> None:
-    """Start a rollout with a probation that leaves the upgrades to operators."""
+    """Start a rollout that skips all nodes, and has a trial period (probation) before the raise."""
     record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None
     strategy = Strategy(probation_ms=_PROBATION_MS)

@@ -1,4 +1,7 @@
-"""Faults, and what operators do in the meantime, by name."""
+"""The faults and operator actions that the simulator can inject, by name.
+
+Each is a function that returns False if it could not happen in the current state.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,8 @@ FIRST_FAULTS: Mapping[str, Fault] = {
     "downgraded again": operator_faults.lower_acting_version,
 }
 
-# Added after seeds were kept as regression tests, see `seed_plan`.
+# Faults that were added after some seeds had become regression tests. Each is drawn from its own
+# generator, so that it changes none of these seeds; see `seed_plan`.
 LATER_FAULTS: Mapping[str, Fault] = {
     "older release put back": operator_faults.put_back,
     "older release put back again": operator_faults.put_back,

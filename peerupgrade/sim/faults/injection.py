@@ -1,4 +1,4 @@
-"""What every fault gets: the world, a random generator of its own, and helpers for both."""
+"""The context in which a simulated fault runs: the world, a random generator, and helpers."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ _Options = ParamSpec("_Options")
 
 @dataclass(slots=True)
 class Injection:
-    """One occurrence of a fault."""
+    """One occurrence of a simulated fault, with the world and its own random generator."""
 
     world: World
     rng: Random
 
     def pick_machine(self, *, alive: bool = True) -> Machine | None:
-        """Draw a machine whose process runs, or does not; None if there is none."""
-        found = [m for m in self.world.machines.values() if (m.node is not None) is alive]
-        return self.rng.choice(found) if found else None
+        """Pick a random machine whose node runs (or is down, if not `alive`); None if none is."""
+        candidates = [m for m in self.world.machines.values() if (m.node is not None) is alive]
+        return self.rng.choice(candidates) if candidates else None
 
     def strike(self, happens: Callable[[Machine], None]) -> bool:
-        """Make something happen to a running machine; False if there is none."""
+        """Call `happens` with a random running machine; return False if there is none."""
         machine = self.pick_machine()
         if machine is None:
             return False
@@ -36,26 +36,26 @@ class Injection:
     def set_for_a_while(
         self, thing: object, name: str, value: object, low_s: float, high_s: float
     ) -> None:
-        """Set an attribute, and reset it to its empty value after a while."""
+        """Set an attribute, and reset it to its type's empty value after a random delay."""
         setattr(thing, name, value)
         self.later(low_s, high_s, lambda: setattr(thing, name, type(value)()))
 
     def unset_for_a_while(self, thing: object, name: str, low_s: float, high_s: float) -> None:
-        """Clear a flag, and set it again after a while."""
+        """Set a boolean attribute to False, and back to True after a random delay."""
         setattr(thing, name, False)
         self.later(low_s, high_s, lambda: setattr(thing, name, True))
 
     def later(self, low_s: float, high_s: float, action: Callable[[], object]) -> None:
-        """Act after a while."""
+        """Schedule an action after a random delay between `low_s` and `high_s`."""
         self.world.agenda.after(self.rng.uniform(low_s, high_s), action)
 
     def restart(self, machine: Machine, low_s: float, high_s: float) -> None:
-        """Kill a machine's process, and start it again after a while."""
+        """Kill a machine's node, and start it again after a random delay."""
         self.world.kill(machine)
         self.revive_later(low_s, high_s, machine)
 
     def revive_later(self, low_s: float, high_s: float, machine: Machine) -> None:
-        """Start a machine's process again, after a while."""
+        """Start a machine's node again after a random delay, unless it already runs by then."""
         self.later(low_s, high_s, lambda: self.world.revive(machine))
 
 
@@ -65,7 +65,10 @@ Fault: TypeAlias = Callable[[Injection], bool]  # False if the fault could not h
 def on_a_machine(
     happen: Callable[Concatenate[Injection, Machine, _Options], bool | None],
 ) -> Callable[Concatenate[Injection, _Options], bool]:
-    """Make a fault of a function that strikes a running machine, or returns False if it cannot."""
+    """Decorator: make a fault of a function, by calling it with a random running machine.
+
+    The fault has not happened if no machine runs, or if the function returns False.
+    """
 
     def strike(fault: Injection, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:
         machine = fault.pick_machine()

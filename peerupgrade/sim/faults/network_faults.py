@@ -10,7 +10,7 @@ _WHILE_S = (0.5, 4.0)
 
 
 def lose(fault: Injection) -> bool:
-    """Lose some of all messages."""
+    """Drop a random share of all network messages for a few seconds."""
     fault.set_for_a_while(fault.world.network, "loss", fault.rng.choice((0.05, 0.2)), *_WHILE_S)
     return True
 
@@ -50,7 +50,7 @@ def cut_locks(fault: Injection) -> bool:
 
 @on_a_machine
 def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
-    """Cut connections of one machine for a while; `flags`: of its `Link`."""
+    """Cut connections of a random machine for a while, by setting these `Link` flags."""
     for flag in flags:
         setattr(machine.link, flag, True)
 
@@ -63,7 +63,7 @@ def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
 
 
 def reconnect(fault: Injection, machine: Machine) -> None:
-    """Note that a machine was cut off until now, and renew its subscriptions."""
+    """Note that a machine was cut off until now, and subscribe it to broadcasts again."""
     machine.link.cut_until_s = fault.world.agenda.now_s
     fault.world.network.resubscribe(machine)
 
@@ -79,7 +79,7 @@ def part(fault: Injection) -> bool:
 
 
 def disturb_gossip(fault: Injection, flag: str) -> bool:
-    """Lose the gossip from or to one node for a while; `flag`: of its `Link`."""
+    """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while."""
     return fault.world.config.gossip_s > 0 and fault.strike(
         lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
     )
@@ -87,7 +87,7 @@ def disturb_gossip(fault: Injection, flag: str) -> bool:
 
 @on_a_machine
 def disturb_bus(fault: Injection, machine: Machine, flag: str) -> None:
-    """Lose or reorder the pub/sub messages to one machine for a while; `flag`: of its `Link`."""
+    """Drop ("bus_cut") or reorder ("bus_reorders") a machine's broadcasts for a while."""
     setattr(machine.link, flag, True)
 
     def heal() -> None:

@@ -33,19 +33,19 @@ _CRASH_LOOPS = 0.6
 
 
 def kill(fault: Injection) -> bool:
-    """Kill a process, and start it again."""
+    """Kill a random node, and start it again after a few seconds."""
     return fault.strike(lambda machine: fault.restart(machine, 0.05, 8.0))
 
 
 @on_a_machine
 def kill_and_wipe(fault: Injection, machine: Machine) -> None:
-    """Kill a process and lose its disk, and start it again."""
+    """Kill a random node and erase its disk, then start it again."""
     fault.restart(machine, 0.05, 8.0)
     machine.disk, machine.disk_lost = PersistedState(), True
 
 
 def flap(fault: Injection) -> bool:
-    """Kill a process again and again, soon after each start."""
+    """Kill a random node several times, each soon after it has started again."""
 
     def die(machine: Machine, again: int = _FLAPS) -> None:
         fault.restart(machine, 0.01, 0.2)
@@ -56,21 +56,25 @@ def flap(fault: Injection) -> bool:
 
 
 def pause(fault: Injection) -> bool:
-    """Pause a process, for less or for more than every ttl."""
+    """Pause a random node, for a time that may be shorter or longer than any lock or lease."""
     return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))
 
 
 def arm(fault: Injection) -> bool:
-    """Set a trap at a random crash point: the next machine there crashes, pauses or fails.
+    """Make the next machine that reaches a randomly chosen crash point crash, pause or fail.
 
-    The world counts the traps that are sprung.
+    A crash point is the moment just before or after a node changes something outside itself. The
+    world counts how often these traps are sprung.
     """
     (point,) = fault.rng.choices(CRASH_POINTS, _WEIGHTS)
     return arm_at(fault, point)
 
 
 def arm_at(fault: Injection, point: str) -> bool:
-    """Set a trap at a crash point."""
+    """Make the next machine that reaches the named crash point crash, pause or fail there.
+
+    At a commit, an operator may set a hold instead.
+    """
     actions = ["crash", "pause"]
     if not point.endswith(" drain"):  # waiting for operations to end cannot fail
         actions.append("fail")
@@ -82,7 +86,7 @@ def arm_at(fault: Injection, point: str) -> bool:
 
 
 def jump_clock(fault: Injection) -> bool:
-    """Make a machine's clock jump forward, as after a suspension."""
+    """Make a machine's clock jump forward, as after the machine has slept."""
     jump_s = fault.rng.choice((0.5, 3.0, 60.0))
     return fault.strike(
         lambda machine: fault.world.set_clock(machine, drift=machine.drift, jump_s=jump_s)
@@ -90,25 +94,25 @@ def jump_clock(fault: Injection) -> bool:
 
 
 def drift_clock(fault: Injection) -> bool:
-    """Make a machine's clock drift as much as clocks may."""
+    """Make a random machine's clock run almost 1% too fast or too slow."""
     drift = fault.rng.choice((0.991, 1.009))
     return fault.strike(lambda machine: fault.world.set_clock(machine, drift=drift))
 
 
 @on_a_machine
 def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, float]) -> None:
-    """Set a flag of a `Machine` for a while: its disk is full, its codec or its probes fail."""
+    """Set a failure flag of a random `Machine`, such as `disk_full`, for a random time."""
     fault.set_for_a_while(machine, flag, True, *for_s)
 
 
 def fail_callback(fault: Injection) -> bool:
-    """Make the application's callback fail a few times."""
+    """Make a random program's callback for a new acting version fail a few times."""
     times = fault.rng.randint(1, 3)
     return fault.strike(lambda machine: setattr(machine, "callback_fails", times))
 
 
 def hang_callback(fault: Injection) -> bool:
-    """Make the application's callback take long."""
+    """Make a random program's callback for a new acting version take seconds, for a while."""
     hangs_s = fault.rng.choice((1.0, 6.0))
     return fault.strike(
         lambda machine: fault.set_for_a_while(machine, "callback_hangs_s", hangs_s, 1.0, 10.0)
@@ -117,7 +121,7 @@ def hang_callback(fault: Injection) -> bool:
 
 def end_program(fault: Injection) -> bool:
     """Make a supervised program exit, once or after each start for a while."""
-    machines = [one for one in fault.world.machines.values() if one.program]
+    machines = [machine for machine in fault.world.machines.values() if machine.program]
     if not machines:
         return False
     machine = fault.rng.choice(machines)
@@ -128,7 +132,7 @@ def end_program(fault: Injection) -> bool:
 
 
 def fail_once_everywhere(fault: Injection, counter: str) -> bool:
-    """Make the next hook or step fail on each machine; `counter`: of `Machine`."""
+    """Make the next hook ("hook_fails") or upgrade step ("step_fails") fail on each machine."""
     for machine in fault.world.machines.values():
         setattr(machine, counter, 1)
     return bool(fault.world.machines)
@@ -145,7 +149,7 @@ def start_copy(fault: Injection, victim: Machine) -> None:
 
 @on_a_machine
 def start_impostor(fault: Injection, victim: Machine) -> None:
-    """Start a node of the same name on another machine, whose disk is like a lost one."""
+    """Start a second node with a running node's name, on another machine with an empty disk."""
     _start_namesake(
         fault, Machine(victim.name, fault.rng.randint(0, victim.version), disk_lost=True)
     )

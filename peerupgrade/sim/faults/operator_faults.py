@@ -27,7 +27,7 @@ from peerupgrade.sim.orchestrator import BUDGET, Orchestrator
 
 
 def _around(*kinds: DecisionKind) -> tuple[str, ...]:
-    """Return the crash points before and after these commits."""
+    """Return the names of the crash points just before and after these kinds of commits."""
     return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
 
 
@@ -65,7 +65,7 @@ _WATCHES = 50  # how often an operator looks for the moment to give up
 
 @on_a_machine
 def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
-    """Upgrade a node by a number of releases."""
+    """Restart a random node with a release that is `releases` newer, if there is one."""
     if machine.version + releases >= len(fault.world.versions):
         return False
     fault.restart(machine, 0.05, 1.0)
@@ -74,7 +74,10 @@ def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
 
 
 def replace_in_place(fault: Injection) -> bool:
-    """Upgrade the software beside a running agent (SIGHUP). A program would have to restart."""
+    """Install the next release beside a running agent, and let it notice as on SIGHUP.
+
+    Embedded nodes are left out, because their program would have to restart.
+    """
     agents = [m for m in fault.world.machines.values() if m.node and not m.has_program]
     machine = fault.rng.choice(agents) if agents else None
     if machine is None or machine.version + 1 >= len(fault.world.versions):
@@ -133,7 +136,7 @@ def _install_next_agent(fault: Injection, machine: Machine) -> None:
 
 
 def release(fault: Injection) -> bool:
-    """Release the hold."""
+    """Release the operator's hold on the acting version; return whether there was one."""
     record = fault.world.store.state.record
     fault.world.release_hold()
     return record is not None and record.hold is not None
@@ -190,7 +193,11 @@ def roll_back(fault: Injection) -> bool:
 
 
 def stop_for_older(fault: Injection, machine: Machine) -> bool:
-    """R26: stop a node, check that it is away, and install the release before."""
+    """Stop a node, and once the store has it as away, install the previous release on it.
+
+    Otherwise the acting version could rise meanwhile and lock the node out (R26). Return False if
+    the node cannot go back.
+    """
     if machine.version == 0:
         return False
     remembered = machine.disk.record
@@ -217,8 +224,8 @@ def _install_older(fault: Injection, machine: Machine) -> None:
 def lower_acting_version(fault: Injection) -> bool:
     """Ask for a downgrade until it is allowed, and later let the acting version rise again.
 
-    Some operators have the older version installed, too. Some skip the check, and leave it to the
-    master.
+    Some operators have the older version installed, too. Some bypass the command's check, and leave
+    the refusal to the master.
     """
     _ask_for_downgrade(fault, _ASKS)
     return fault.world.store.state.record is not None
@@ -236,7 +243,11 @@ def refuse_downgrade(fault: Injection) -> bool:
 
 def _ask_for_downgrade(fault: Injection, asks: int) -> None:
     world, record = fault.world, fault.world.store.state.record
-    older = [one for one in world.versions if record and record.acting and one < record.acting]
+    older = [
+        release
+        for release in world.versions
+        if record and record.acting and release < record.acting
+    ]
     version = fault.rng.choice(older[-2:]) if older else None
     if version and world.command(_downgrade_to(fault, version)):
         arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
@@ -258,7 +269,7 @@ def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | Star
 
 
 def orchestrate(fault: Injection) -> bool:
-    """Start a script that upgrades node after node, with a slot for each."""
+    """Start a simulated script that upgrades one node after the other, asking permission first."""
     working = fault.world.orchestrators
     free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
     if not free:
@@ -270,9 +281,13 @@ def orchestrate(fault: Injection) -> bool:
 
 
 def roll_out(fault: Injection) -> bool:
-    """Start a rollout of the next version, or back to the acting one."""
+    """Start a rollout with random options: an upgrade, a restart, or back to the acting version."""
     world, record = fault.world, fault.world.store.state.record
-    newer = [one for one in world.versions if record and record.acting and one > record.acting]
+    newer = [
+        release
+        for release in world.versions
+        if record and record.acting and release > record.acting
+    ]
     drawn = fault.rng.random() if record and record.acting else 1.0
     if record and record.acting and drawn < _BACK:
         back = fault.rng.choice((commands.StartRollout, StartDowngrade))
@@ -307,7 +322,7 @@ def _carefully(fault: Injection) -> Strategy:
 
 
 def _doubt(fault: Injection, looks: int) -> None:
-    """Look at the provisional behaviour for a while, and perhaps take it back."""
+    """Watch for the trial period (probation) of a rollout, and perhaps roll back or pause in it."""
     record = fault.world.store.state.record
     if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
         stop = commands.AbortRollout("operator", "errors", rollback=True)
@@ -318,10 +333,10 @@ def _doubt(fault: Injection, looks: int) -> None:
 
 
 def _windows(fault: Injection) -> tuple[str, ...]:
-    """Return a window of one minute that opens within a minute."""
+    """Return a maintenance window for a rollout that lasts a minute, and opens within a minute."""
     now_ms = fault.world.store.now_ms(fault.world.agenda.now_s)
     minute = now_ms // 60_000 % (24 * 60) + fault.rng.choice((0, 1))
-    begin, end = (f"{one // 60 % 24:02}:{one % 60:02}" for one in (minute, minute + 1))
+    begin, end = (f"{edge // 60 % 24:02}:{edge % 60:02}" for edge in (minute, minute + 1))
     return (f"{begin}-{end}",)
 
 
@@ -339,9 +354,10 @@ def roll_out_bad(fault: Injection) -> bool:
 
 
 def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
-    """Start a rollout as soon as that is possible, and mostly roll it back.
+    """Start a rollout whose installations may go wrong, and usually roll it back later.
 
-    Its installations can end in another version, or in something that nobody can read.
+    An installation can end in another version, or leave a version that cannot be read. If the
+    rollout is refused, it is tried up to `asks` more times.
     """
     if roll_out(fault):
         for machine in fault.world.machines.values():
@@ -354,7 +370,7 @@ def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
 
 
 def give_up_a_takeover(fault: Injection) -> bool:
-    """Start a rollout, and abort or skip while a release is about to take over from another.
+    """Start a rollout, and abort it or skip a node just as a new release starts beside the old.
 
     That moment is so short that an abort at a random time almost never meets it.
     """
@@ -400,7 +416,7 @@ def retry_or_skip(fault: Injection) -> bool:
 
 
 def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
-    """Abort the rollout, and perhaps contradict that later, even after its end."""
+    """Abort the rollout, and perhaps send a second, differing abort later, even after its end."""
     other = commands.AbortRollout(
         "operator", rollback=fault.rng.random() < 0.5, now=_hurries(fault)
     )
@@ -416,7 +432,7 @@ def _hurries(fault: Injection) -> bool:
 
 
 def leave(fault: Injection) -> bool:
-    """Make a node leave the cluster, and come back."""
+    """Make a random node leave the cluster, and start it again a few seconds later."""
     if fault.rng.random() < _ARMED:
         arm_at(fault, fault.rng.choice(_LEAVE_POINTS))
 
@@ -429,7 +445,7 @@ def leave(fault: Injection) -> bool:
 
 @on_a_machine
 def mark_away(fault: Injection, machine: Machine) -> None:
-    """Drain a node for a while."""
+    """Mark a random node as away, so that it stops serving for a while."""
     fault.world.feed(machine, SetAway(True))
     fault.later(0.2, 4.0, lambda: fault.world.feed(machine, SetAway(False)))
 
@@ -444,7 +460,7 @@ def join(fault: Injection) -> bool:
 
 
 def resign(fault: Injection) -> bool:
-    """Make the master hand over."""
+    """Make the current master give up its role; return False if there is no master."""
     for machine in fault.world.machines.values():
         if machine.node is not None and machine.node.mastership.holding:
             fault.world.feed(machine, Resign())
@@ -453,7 +469,7 @@ def resign(fault: Injection) -> bool:
 
 
 def hold(fault: Injection) -> bool:
-    """Set a hold, and release it after a while."""
+    """Hold back the acting version as an operator, and release the hold after a while."""
     if not fault.world.store.up:
         return False
     fault.world.execute(SetHold("operator", "looking"), "operator")
@@ -462,7 +478,7 @@ def hold(fault: Injection) -> bool:
 
 
 def hold_for_a_while(fault: Injection) -> bool:
-    """Set a hold that ends by itself."""
+    """Set a hold on the acting version that expires by itself within a few seconds."""
     if not fault.world.store.up:
         return False
     until_ms = fault.world.store.now_ms(fault.world.agenda.now_s) + fault.rng.randint(200, 4000)
@@ -480,7 +496,10 @@ def exclude_stopped(fault: Injection) -> bool:
 
 @on_a_machine
 def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
-    """Exclude any node without checking; the store decides (R7)."""
+    """Ask to exclude a random running node, without confirming that it has stopped.
+
+    The store must refuse unless the node's lease has ended (R7).
+    """
     return _exclude(fault, machine, confirm_stopped=False)
 
 

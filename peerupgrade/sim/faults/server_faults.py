@@ -9,7 +9,7 @@ from peerupgrade.sim.machines.observed import PartitionRestarted, WritesLost
 
 
 def restart(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill the store, and restart it; it loses writes as in a failover to its lagging replica."""
+    """Kill the store and restart it; with `loses_writes`, as in a failover to a lagging replica."""
     world, store = fault.world, fault.world.store
     if not store.up:
         return False
@@ -64,7 +64,7 @@ def wipe(fault: Injection) -> bool:
 
 
 def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill the server of a partition, and restart it; see `restart`."""
+    """Kill a random server of the shared data, and restart it, optionally losing last writes."""
     running = [store for store in fault.world.partitions if store.up]
     if not running:
         return False
@@ -112,7 +112,7 @@ def lose_replica(fault: Injection) -> bool:
 def jump_clock(fault: Injection) -> bool:
     """Make the store's clock jump forward, so that keys expire early.
 
-    Not with leases: they trust that clock.
+    This is skipped if nodes have leases, because leases trust that clock.
     """
     if fault.world.config.lease_s:
         return False
@@ -121,7 +121,11 @@ def jump_clock(fault: Injection) -> bool:
 
 
 def lose_lock_server(fault: Injection, *, amnesia: bool) -> bool:
-    """Make a lock server hang for a while, or restart it empty after a whole ttl (R30)."""
+    """Make a lock server hang for a while or, with `amnesia`, lose all its state.
+
+    An emptied server stays down for the lock's whole time to live, as Redlock requires. It has also
+    forgotten the epoch, which must still never be used twice (R30).
+    """
     if not fault.world.locks:
         return False
     server = fault.rng.choice(fault.world.locks)

@@ -4,7 +4,7 @@ Its operations are guarded like an application's: each reads the operating versi
 under it, and is under way until the answer or a time-out. The process may be paused in between for
 any time, and its write may arrive after its death.
 
-A value is a number that is never written twice, followed by the formats that the record has had:
+A value is a number that is never written twice, followed by the formats that the document has had:
 `17 1.0 1.1`. That reveals a conversion that was done twice, or that replaced a newer write.
 """
 
@@ -42,7 +42,7 @@ def formats(world: Kernel, release: int) -> tuple[Version, ...]:
 
 @dataclass(slots=True)
 class SimApplication:
-    """The programs of all machines."""
+    """Simulates the programs of all machines, which read, write and convert shared documents."""
 
     world: Kernel
     network: Network
@@ -52,12 +52,12 @@ class SimApplication:
     keys: int = _KEYS  # to which programs write
 
     def begin(self, machine: Machine) -> None:
-        """Plan the next operation of a machine's process."""
+        """Schedule the next read or write of shared data by a machine's program."""
         wait_s = self.rng.uniform(*_INTERVAL_S)
         self.world.if_alive_after(machine, wait_s, partial(self._operate, machine))
 
     def _operate(self, machine: Machine) -> None:
-        """Begin an operation if the node operates, and plan the next one."""
+        """Begin a read or write of shared data if the node operates, and schedule the next one."""
         assert machine.node is not None
         self.begin(machine)
         membership = machine.node.membership
@@ -81,9 +81,9 @@ class SimApplication:
         def answered(_: Reply) -> None:
             operations.end(behaviour)
 
-        def write_to(found: Reply) -> None:
+        def write_to(reply: Reply) -> None:
             """Write only if the document has not changed since it was read."""
-            stored = found.documents[0] if isinstance(found, Fetched) else None
+            stored = reply.documents[0] if isinstance(reply, Fetched) else None
             expected = replace(put, expect=stored.stamp if stored is not None else 0)
             self.network.request(machine, requests.Write(origin, COLLECTION, (expected,)), answered)
 
@@ -111,7 +111,7 @@ class SimApplication:
         self.network.request(machine, requests.Fetch(COLLECTION, (key,)), answered)
 
     def _is_protected(self, machine: Machine) -> bool:
-        """True unless the node was excluded, or uses a primary that was replaced."""
+        """True if a node's reads must be current: it is a member, and uses the current primary."""
         member = self.world.store.state.members.get(machine.name)
         node = machine.node
         return (
@@ -122,7 +122,10 @@ class SimApplication:
         )
 
     def drain(self, machine: Machine, effect: Drain) -> None:
-        """R15, R37: report when the operations of other behaviours have ended."""
+        """Tell the node once its program's operations under the previous version have ended.
+
+        Only then may the node confirm a version (R15), or the end of provisional behaviour (R37).
+        """
         operations, behaviour = machine.operations, effect.behaviour
         report = partial(
             self.world.feed_result_later, machine, 0.0, effect, Drained(effect.attempt)
@@ -133,7 +136,7 @@ class SimApplication:
             operations.waiting.append((behaviour, report))
 
     def convert(self, machine: Machine, effect: ConvertDocuments) -> None:
-        """Convert documents with the program's codec."""
+        """Simulate the conversion of documents to a new format, and send the node the result."""
         done = tuple(
             _converted(self.world, key, document, effect.target, fails=machine.codec_fails)
             for key, document in effect.documents

@@ -33,7 +33,7 @@ def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Ver
     """Return the versions that a release has hooks for, by phase: none above its own."""
     every = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
     return {
-        phase: frozenset(one for one in map(parse_version, texts) if one <= release)
+        phase: frozenset(version for version in map(parse_version, texts) if version <= release)
         for phase, texts in every.items()
     }
 
@@ -46,14 +46,14 @@ class _Run:
 
 @dataclass(slots=True)
 class HookRunner:
-    """The running hooks of all machines."""
+    """Simulates the hooks, such as migrations, that a master runs once for the cluster."""
 
     world: Kernel
     network: Network
     rng: Random
 
     def begin(self, machine: Machine, effect: RunHooks) -> None:
-        """Run the hooks of a job, from what the store has saved of them."""
+        """Run the hooks that a master asks for, continuing from their progress in the store."""
         run = _Run(machine, effect)
         self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
 

@@ -28,25 +28,27 @@ from peerupgrade.sim.machines.machine import Machine, operating_node
 from peerupgrade.sim.machines.observed import InputHandled, Observed
 from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
-_REPORT_ANSWERS = 3  # see `Kernel.expect_report`
+_REPORT_ANSWERS = 3  # explained in `Kernel.expect_report`
 _HEALED_PAUSE_S_MAX = 4.0  # longer than a mastership, and several leave time to converge
 _WAKE_S = 1e-6  # a paused machine resumes just after all other events of that moment
 
 
 @dataclass(frozen=True, slots=True)
 class WorldConfig:
-    """The size and the settings of a world.
+    """The size and the settings of a simulated cluster.
 
     Attributes:
-        before, migrations: versions that programs have hooks for, by phase.
-        supervision: of the programs that agents run.
-        gossip_s: seconds from one probe to the next; 0: no gossip.
-        writes: whether programs have shared data. Only without it can the cluster downgrade.
-        prepares: nodes with a prepare step.
-        checks: judged after the upgrade of a node. A bad release measures 1, others 0.
-        bake_s: if it is not 0, a platform runs the nodes: all are ephemeral, and some observers.
-        takes_over: whether agents start a new release beside the one that serves.
-        lasting_switches: whether the switches of agents change something that outlives them.
+        before, migrations: The versions for which programs have hooks, by phase.
+        supervision: The health rules for programs that agents run, or None if they run none.
+        gossip_s: The seconds from one gossip probe to the next, or 0 for no gossip.
+        writes: Whether programs have shared data. Only without it can the cluster downgrade.
+        prepares: The nodes with a prepare step.
+        checks: The measurements after the upgrade of a node. A bad release measures 1, others 0.
+        bake_s: The bake time. If it is not 0, a container platform runs the nodes: all are
+            ephemeral, and some are observers.
+        takes_over: Whether agents start a new release beside the one that serves.
+        lasting_switches: Whether an agent's switch of version changes something that outlives the
+            agent.
     """
 
     nodes: int = 5
@@ -73,7 +75,7 @@ class WorldConfig:
 
 @dataclass(frozen=True, slots=True)
 class Trap:
-    """What happens to the next machine that reaches a crash point."""
+    """A fault that strikes the next machine to reach a given point, such as a commit."""
 
     action: str  # "crash", "pause", "fail"; or "hold": an operator sets a hold at that moment
     duration_s: float
@@ -81,15 +83,16 @@ class Trap:
 
 @dataclass(slots=True)
 class Kernel(ABC):
-    """Machines and servers in virtual time.
+    """The base of the simulator: machines and store servers that run in virtual time.
 
     Attributes:
-        rng: the only source of randomness.
-        places: the server of each partition of the shared data.
-        observe: called after everything that happens.
-        traps, sprung: crash point -> the trap that is set, and how often one was sprung.
-        trace, story: every event, and a summary for people; empty unless `tracing`.
-        bad_release: programs of this version are unhealthy.
+        rng: The only source of randomness.
+        places: The server of each partition of the shared data.
+        observe: Is called after everything that happens, to check the invariants.
+        traps, sprung: For each crash point, the fault that waits there, and how often one has
+            struck.
+        trace, story: Every event, and a summary for people. Both are empty unless `tracing` is set.
+        bad_release: The version whose programs are unhealthy, if any.
     """
 
     config: WorldConfig
@@ -121,11 +124,11 @@ class Kernel(ABC):
 
     @property
     def partitions(self) -> list[SimStore]:
-        """The servers that have only shared data."""
+        """The simulated servers that hold partitions of the shared data, and nothing else."""
         return list(self.places.values())
 
     def server_of(self, place: Place | None) -> SimStore:
-        """Return the server of a partition; None: the cluster's own store."""
+        """Return a data partition's server, creating it if needed; for None, the main store."""
         if place is None:
             return self.store
         if place not in self.places:
@@ -141,21 +144,23 @@ class Kernel(ABC):
             known = record.layouts[0].number >= self.layouts[0].number
             if known or record.generation != self.generation:
                 self.generation, self.layouts = record.generation, record.layouts
-        return [self.server_of(place) for one in reversed(self.layouts) for place in one.places]
+        return [
+            self.server_of(place) for layout in reversed(self.layouts) for place in layout.places
+        ]
 
     @abstractmethod
     def start(self, machine: Machine) -> None:
-        """Start the process with the installed version."""
+        """Start the node on a simulated machine, with the installed release."""
 
     @abstractmethod
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
-        """Carry out one effect of a node."""
+        """Carry out an action that a node's core has asked for, such as a write to disk."""
 
     @abstractmethod
     def execute(
         self, request: Request, sender: str, store: SimStore | None = None
     ) -> replies.Reply:
-        """Let a store execute a request, and publish what follows from it."""
+        """Execute a request on a simulated store, send its broadcasts, and return the reply."""
 
     def lowest_supported(self, version: int) -> Version:
         """Return the lowest version that a release supports: the one before it."""
@@ -170,14 +175,14 @@ class Kernel(ABC):
         return "a bad release" if self.versions[machine.version] == self.bad_release else ""
 
     def kill(self, machine: Machine) -> None:
-        """Kill the process (SIGKILL)."""
+        """Kill the node on a simulated machine, as with SIGKILL."""
         if machine.node is not None:
             self.narrate(f"{machine.name} dies")
             machine.node, machine.watching, machine.program = None, False, 0
             machine.life += 1
 
     def restart(self, machine: Machine, version: int | None = None) -> None:
-        """Kill the process, and start it again; `version`: a release to install in between."""
+        """Kill a machine's node and start it again, with release number `version` if given."""
         self.kill(machine)
         machine.version = machine.version if version is None else version
         self.start(machine)
@@ -190,7 +195,7 @@ class Kernel(ABC):
         )
 
     def pause(self, machine: Machine, duration_s: float) -> None:
-        """Pause the process (SIGSTOP) for a while."""
+        """Pause a machine's node for a while, as with SIGSTOP."""
         machine.paused_until_s = self.agenda.now_s + duration_s
         self.if_alive_after(machine, duration_s + _WAKE_S, partial(self._wake, machine))
 
@@ -201,7 +206,7 @@ class Kernel(ABC):
                 action()
 
     def act_when_awake(self, machine: Machine, life: int, action: Callable[[], None]) -> None:
-        """Act when the process is not paused, if it is still the same one."""
+        """Run an action now, or after the node's pause; drop it if process `life` has ended."""
         if machine.life != life:
             return
         if machine.paused(self.agenda.now_s):
@@ -210,11 +215,11 @@ class Kernel(ABC):
         action()
 
     def act_later(self, machine: Machine, delay_s: float, action: Callable[[], None]) -> None:
-        """Let the process act after a delay, or when its pause ends after that."""
+        """Schedule an action of a machine's node; it waits out a pause, and a crash cancels it."""
         self.agenda.after(delay_s, partial(self.act_when_awake, machine, machine.life, action))
 
     def if_alive_after(self, machine: Machine, delay_s: float, action: Callable[[], None]) -> None:
-        """Act after a delay if the process is still the same one, even if it is paused."""
+        """Schedule an action that runs even if the machine's node is paused, but not if it died."""
         life = machine.life
         self.agenda.after(delay_s, lambda: action() if machine.life == life else None)
 
@@ -223,7 +228,7 @@ class Kernel(ABC):
         return any(m.name == name and m.node is not None for m in self.machines.values())
 
     def clock_s(self, machine: Machine) -> float:
-        """Return the time by the machine's own clock."""
+        """Return the time on a machine's own clock, which may drift and jump."""
         return machine.clock_was_s + (self.agenda.now_s - machine.drift_since_s) * machine.drift
 
     def set_clock(self, machine: Machine, *, drift: float, jump_s: float = 0.0) -> None:
@@ -238,7 +243,7 @@ class Kernel(ABC):
         return self.clock_s(machine) >= machine.node.membership.lease.deadline_s
 
     def is_unreachable(self, machine: Machine) -> bool:
-        """True if a raise would not reach the node now."""
+        """True if a machine's node is down, paused or cut off from the store."""
         return machine.node is None or machine.paused(self.agenda.now_s) or machine.link.cut
 
     def operating(self) -> list[OperatingNode]:
@@ -254,13 +259,13 @@ class Kernel(ABC):
     def expect_report(self, machine: Machine) -> None:
         """Note that the store cannot know yet what is installed on the machine.
 
-        It knows after three answers: one may be to an earlier request, and one to a read of the
-        record; the third is to the report.
+        The store knows once the node has had three answers: one may be to an earlier request, and
+        one to a read of the cluster record; the third is to the report.
         """
         machine.answers_due = _REPORT_ANSWERS
 
     def feed(self, machine: Machine, event: inputs.Input) -> None:
-        """Give a node one input, and perform its effects."""
+        """Pass an input to a machine's node, and carry out the actions that it asks for."""
         node, life = machine.node, machine.life
         if node is None:
             return
@@ -286,11 +291,11 @@ class Kernel(ABC):
             machine.older_unreported = machine.older_unreported and machine.answers_due > 0
 
     def feed_later(self, machine: Machine, delay_s: float, event: inputs.Input) -> None:
-        """Feed an input after a delay, if the process still lives."""
+        """Pass an input to a machine's node after a delay, unless that node has died by then."""
         self.if_alive_after(machine, delay_s, partial(self.feed, machine, event))
 
     def feed_result(self, machine: Machine, effect: effects.Effect, result: inputs.Input) -> None:
-        """Feed the result of an effect; there is a crash point just before."""
+        """Tell a node the result of an action that it asked for, unless a fault strikes first."""
         if self.traps:
             trap = self._spring_trap("after", machine, effect)
             if trap is not None and trap.action == "fail":
@@ -301,11 +306,11 @@ class Kernel(ABC):
     def feed_result_later(
         self, machine: Machine, delay_s: float, effect: effects.Effect, result: inputs.Input
     ) -> None:
-        """Feed the result of an effect after a delay."""
+        """Tell a node the result of an action that it asked for, after a delay."""
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
     def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:
-        """Spring the trap at a crash point, if one is set there."""
+        """Trigger and return the fault that waits "before" or "after" this effect, if any."""
         name = deed(effect)
         trap = self.traps.pop(f"{when} {name}", None) if name else None
         if trap is None:
@@ -326,12 +331,12 @@ class Kernel(ABC):
         return trap
 
     def release_hold(self) -> None:
-        """Release the hold, as an operator."""
+        """Release the hold on the acting version as an operator, if the store is up."""
         if self.store.up:
             self.execute(ReleaseHold("operator"), "operator")
 
     def revive(self, machine: Machine) -> None:
-        """Start the process, unless it runs again or the machine is gone."""
+        """Start a machine's node, unless it already runs or the machine was removed."""
         if machine.node is None and machine in self.machines.values():
             self.start(machine)
 
@@ -351,19 +356,19 @@ class Kernel(ABC):
         self.perform(machine, effect)
 
     def log(self, line: str) -> None:
-        """Add a line to the trace."""
+        """Add a line to the simulation's detailed trace, if tracing is on."""
         if self.tracing:
             self.trace.append(f"{self.agenda.now_s:9.4f} {line}")
 
     def narrate(self, line: str) -> None:
-        """Add a line to the story, unless it is empty."""
+        """Add a non-empty line to the simulation's summary for people, if tracing is on."""
         if self.tracing and line:
             self.story.append(f"{self.agenda.now_s:9.4f} s  {line}")
             self.log(line)
 
 
 def _is_answer(event: inputs.Input) -> bool:
-    """True if a verified store has executed a request of the node's membership."""
+    """True for a verified store's reply to one of the node's requests about its membership."""
     if (
         not isinstance(event, inputs.StoreReplied)
         or event.requester is not effects.Requester.MEMBERSHIP
@@ -395,8 +400,8 @@ def _failure(effect: effects.Effect) -> inputs.Input:
             return inputs.TurnStepEnded(order, inputs.StepOutcome.FAILED, "the step broke")
         case effects.ConvertDocuments(call=call, documents=documents):
             broken = [
-                Conversion(key, one.format, one.stamp, error="the codec broke")
-                for key, one in documents
+                Conversion(key, document.format, document.stamp, error="the codec broke")
+                for key, document in documents
             ]
             return inputs.DocumentsConverted(call, tuple(broken), 0.0, inputs.ObservedLatency())
         case _:

@@ -21,19 +21,19 @@ STORE_TIMEOUT_S = 1.0  # for a request and its answer
 
 @dataclass(slots=True)
 class Link:
-    """The connections of one machine.
+    """The state of a simulated machine's network connections, including their faults.
 
     Attributes:
-        requests_cut: no request reaches the store or its lock.
-        answers_cut: no answer and no broadcast comes back.
-        locks_cut: the other lock servers are unreachable.
-        bus_cut, bus_reorders: broadcasts are lost, or arrive out of order.
-        delay_s: extra delay of every message.
-        mute, deaf: gossip from this machine, or to it, is lost.
-        abandoned: an old primary that this machine still uses.
-        cut_until_s: when the machine was last cut off.
-        bus_free_s: when the last broadcast arrives; the next one comes later.
-        member_messages: those on the members' channel that are on their way.
+        requests_cut: No request reaches the store or its lock.
+        answers_cut: No answer and no broadcast comes back.
+        locks_cut: The other lock servers are unreachable.
+        bus_cut, bus_reorders: Broadcasts are lost, or arrive out of order.
+        delay_s: The extra delay of every message.
+        mute, deaf: Gossip from this machine, or to it, is lost.
+        abandoned: An old primary that this machine still uses.
+        cut_until_s: When the machine was last cut off.
+        bus_free_s: When the last broadcast arrives; the next one comes later.
+        member_messages: The broadcasts about members that are on their way.
     """
 
     requests_cut: bool = False
@@ -51,7 +51,7 @@ class Link:
 
     @property
     def cut(self) -> bool:
-        """True while the machine cannot reach the store in one direction."""
+        """True if the machine's path to the current store is broken in at least one direction."""
         return self.requests_cut or self.answers_cut or self.abandoned is not None
 
     @property
@@ -62,23 +62,26 @@ class Link:
 
 @dataclass(slots=True)
 class GuardedOperations:
-    """The guarded operations of one process that are under way, by their behaviour."""
+    """Counts a simulated program's running requests by the version that each keeps to its end."""
 
     running: Counter[Behaviour] = field(default_factory=Counter)
     waiting: list[tuple[Behaviour, Callable[[], None]]] = field(default_factory=list)
 
     @property
     def provisional(self) -> Version | None:
-        """The newest version whose provisional behaviour an operation shows."""
-        shown = (one.provisional for one, count in self.running.items() if count)
+        """The newest version that a running operation uses on trial, before the raise, or None."""
+        shown = (behaviour.provisional for behaviour, count in self.running.items() if count)
         return max(filter(None, shown), default=None)
 
     def drained(self, behaviour: Behaviour) -> bool:
-        """True when no operation of another behaviour is under way (R15, R37)."""
+        """True if all running operations behave as the given version, so it can be confirmed.
+
+        A node must not confirm a version, or the end of a probation, before that (R15, R37).
+        """
         return all(not count or other == behaviour for other, count in self.running.items())
 
     def end(self, behaviour: Behaviour) -> None:
-        """End an operation, and call those who waited for it."""
+        """End one operation, and call the callbacks that waited for old operations to finish."""
         self.running[behaviour] -= 1
         waiting = []
         for kept, callback in self.waiting:
@@ -91,35 +94,36 @@ class GuardedOperations:
 
 @dataclass(slots=True, eq=False)
 class Machine:
-    """A machine, and the process that runs on it or does not.
+    """A simulated machine with its disk, clock, faults and, while that runs, its node.
 
     Attributes:
-        name: of the node.
-        version: index of the installed version.
-        has_program: the process embeds the node. Otherwise it is an agent, which has no codec and
-            writes no shared data.
-        place: address, which tells two machines of one name apart.
-        level: highest protocol level that the installed release of peerupgrade speaks.
-        life: number of the process. Events for an earlier one are dropped.
-        drift, drift_since_s, clock_was_s: pace of the clock, since when, and what it showed then.
-        callback_fails, hook_fails, step_fails: how many more times these fail.
-        refuses_older: the callbacks fail in every switch to an older version.
-        switched_to: the version that the callbacks have left behind; "" while a switch has failed.
-        answers_due: answers after which the store must know what is installed, see
-            `Kernel.expect_report`.
-        older_unreported: older software was installed, and the store does not know it yet.
-        unhealthy: the program's probes fail, whatever is installed.
-        installs: the node installs in a rollout; otherwise an operator does.
-        observes: the node is an observer.
-        install_ends: how far from the requested version the next installation ends; 0: nobody can
-            read what it leaves. None: it installs what it should.
-        spoiled: the version that was installed when an installation left something unreadable.
-        program: number of the program's process that the agent runs; 0: none.
-        placing: the record that says where shared data is, as far as the process knows.
-        saved_until_s: when the last write to disk ends; writes keep their order.
-        timers: the token of each timer that is set.
-        removed_copies: the last starts of other machines of this name, which are gone.
-        backlog: what waits until a paused process resumes.
+        name: The name of the node.
+        version: The index of the installed version in the world's list.
+        has_program: Whether the node is embedded in a program. Otherwise it is an agent, which has
+            no codec and writes no shared data.
+        place: The address, which tells two machines with the same name apart.
+        level: The highest protocol level that the installed release of peerupgrade speaks.
+        life: The number of the process. Events for an earlier process are dropped.
+        drift, drift_since_s, clock_was_s: The pace of the clock, since when it has had that pace,
+            and what it showed then.
+        callback_fails, hook_fails, step_fails: How many more times each of these fails.
+        refuses_older: Whether the callbacks fail in every switch to an older version.
+        switched_to: The version to which the callbacks last switched, or "" after a failure.
+        answers_due: How many more answers the node needs before the store must know what is
+            installed; see `Kernel.expect_report`.
+        older_unreported: Whether an older release was installed that the store does not know of.
+        unhealthy: Whether the program's probes fail, whatever is installed.
+        installs: Whether the node installs releases in a rollout; otherwise an operator does.
+        observes: Whether the node is an observer.
+        install_ends: By how many releases the next installation misses the requested one. With 0,
+            it leaves an unreadable version; with None, it works.
+        spoiled: The version that was installed when an installation left something unreadable.
+        program: The number of the program's process that the agent runs, or 0 if there is none.
+        placing: The cluster record from which the process knows where shared data is.
+        saved_until_s: When the last write to disk ends; writes keep their order.
+        timers: The token of each timer that is set.
+        removed_copies: The tokens of removed machines that had the same node name.
+        backlog: The actions that wait until a paused process resumes.
     """
 
     name: str
@@ -163,13 +167,13 @@ class Machine:
 
     @property
     def levels(self) -> tuple[int, int]:
-        """The lowest and the highest protocol level that the installed release speaks."""
+        """The lowest and highest level of peerupgrade's own protocol that this machine speaks."""
         lowest = LOWEST_LEVEL if self.level <= HIGHEST_LEVEL else self.level - 1
         return lowest, self.level
 
     @property
     def is_spoiled(self) -> bool:
-        """True while what is installed neither starts nor has a version that can be read."""
+        """True while a broken installation has left a release that cannot start or be read."""
         return self.spoiled == self.version
 
     def paused(self, now_s: float) -> bool:
@@ -178,11 +182,9 @@ class Machine:
 
 
 def operating_node(membership: Membership, draining: Version | None) -> OperatingNode:
-    """Return what the invariants judge of a node that operates.
+    """Summarize an operating node's identity and versions for the checks of the invariants.
 
-    Args:
-        membership: of the node.
-        draining: the version whose provisional behaviour its running operations still show.
+    `draining` is the version whose provisional behaviour its running operations still show, if any.
     """
     config, record = membership.config, membership.record
     assert membership.operating is not None

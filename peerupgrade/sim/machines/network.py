@@ -28,10 +28,10 @@ CALM_DELAY_S = (0.0005, 0.003)
 
 @dataclass(slots=True)
 class Network:
-    """Carries requests, answers, broadcasts and gossip.
+    """The simulated network, which carries store requests, answers, broadcasts and gossip.
 
     Attributes:
-        parted: machines that exchange no gossip with the others.
+        parted: The machines that exchange no gossip with the others.
     """
 
     world: Kernel
@@ -42,13 +42,13 @@ class Network:
     parted: frozenset[str] = frozenset()
 
     def calm(self) -> None:
-        """End loss, duplication and delay."""
+        """End all network-wide faults: loss, duplication, delay and the split of the gossip."""
         self.loss = self.duplication = 0.0
         self.parted = frozenset()
         self.delay_s = CALM_DELAY_S
 
     def delay(self, machine: Machine) -> float:
-        """Draw the delay of one message to or from a machine."""
+        """Return a random delay in seconds for one message to or from a machine."""
         return self.rng.uniform(*self.delay_s) + machine.link.delay_s
 
     def _lost(self) -> bool:
@@ -81,12 +81,12 @@ class Network:
             except StopIteration as end:
                 answered(end.value)
                 return
-            found: dict[int, Reply] = {}
+            received: dict[int, Reply] = {}
 
             def take(number: int, reply: Reply) -> None:
-                found[number] = reply
-                if len(found) == len(questions):
-                    go_on([found[number] for number in range(len(questions))])
+                received[number] = reply
+                if len(received) == len(questions):
+                    go_on([received[number] for number in range(len(questions))])
 
             for number, question in enumerate(questions):
                 place = question.place
@@ -169,14 +169,14 @@ class Network:
             self.world.agenda.after(self.delay(machine) * 20, arrive_again)
 
     def _learn(self, machine: Machine, record: ClusterRecord | None) -> None:
-        """Note where shared data is, as the connections of a real node do."""
+        """Update a machine's idea of where shared data is, as a real node does from each reply."""
         if record is not None:
             machine.placing = latest_placing(machine.placing, record)
 
     # --- between nodes ----------------------------------------------------------------------------
 
     def send_packet(self, machine: Machine, effect: SendPacket) -> None:
-        """Send a gossip packet."""
+        """Deliver a node's gossip packet after a delay, unless a fault drops or duplicates it."""
         place = effect.to
         parted = (machine.place in self.parted) != (place in self.parted)
         if machine.link.mute or parted or self._lost():
@@ -194,7 +194,7 @@ class Network:
     # --- pub/sub ----------------------------------------------------------------------------------
 
     def send_to_master(self, machine: Machine, message: broadcasts.FloorAcknowledged) -> None:
-        """Send a node's own message on the members' channel."""
+        """Publish a node's acknowledgement of a coming raise through the store, for the master."""
         store = self._store_of(machine)
 
         def arrive() -> None:
@@ -239,13 +239,16 @@ class Network:
         self.world.feed_later(machine, arrives_s - now_s, event)
 
     def _deliver_member_messages(self, machine: Machine) -> None:
-        """Deliver all messages of members that are on their way, as a busy node reads them."""
+        """Deliver all pending broadcasts about members in one batch, as a busy node reads them."""
         messages, machine.link.member_messages = machine.link.member_messages, []
         if messages:
             self.world.feed(machine, inputs.MemberMessagesReceived(tuple(messages)))
 
     def subscribe(self, machine: Machine, *, members: bool) -> None:
-        """Subscribe a machine, and retry until that succeeds."""
+        """Subscribe a machine to the store's broadcasts, and retry until that succeeds.
+
+        With `members`, this is the channel about members, otherwise that of the cluster record.
+        """
         life, link = machine.life, machine.link
 
         def connected() -> None:
@@ -264,7 +267,7 @@ class Network:
         self.world.agenda.after(self.delay(machine), connected)
 
     def resubscribe(self, *machines: Machine) -> None:
-        """Subscribe the running ones of these machines again after their connections broke."""
+        """Renew the broadcast subscriptions of running machines after their connections broke."""
         for machine in machines:
             if machine.node is not None:
                 self.subscribe(machine, members=False)

@@ -15,14 +15,14 @@ from peerupgrade.sim.redis_servers import SimStore
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """A process started."""
+    """A simulation event: the node on a machine has started."""
 
     machine: Machine
 
 
 @dataclass(frozen=True, slots=True)
 class InputHandled:
-    """A node handled an input, and its effects were performed."""
+    """A simulation event: a node has handled an input, and its actions were carried out."""
 
     machine: Machine
 
@@ -37,7 +37,7 @@ class EffectEmitted:
 
 @dataclass(frozen=True, slots=True)
 class StoreServed:
-    """A store has executed a request; `before` is the record before it."""
+    """A simulation event: a store has executed a request; `before` is the prior cluster record."""
 
     store: SimStore
     request: Request
@@ -47,7 +47,7 @@ class StoreServed:
 
 @dataclass(frozen=True, slots=True)
 class TakenDown:
-    """A script takes a node down, with a slot."""
+    """A simulation event: an upgrade script takes a node down, with the store's permission."""
 
     machine: Machine
 
@@ -70,11 +70,12 @@ class StepRan:
 
 @dataclass(slots=True)
 class Reading:
-    """A program reads a record. It is observed twice: when it begins, and with what it has found.
+    """A simulated program's read of a shared document, observed at its start and at its end.
 
     Attributes:
-        found: the number of the write in the record; None: there is none.
-        began: how often writes were lost, and how often the key had been written, when it began.
+        found: The number of the write that the document contains, or None if there is no document.
+        began: How often writes had been lost, and how often the key had been written, when the read
+            began.
     """
 
     key: str
@@ -89,7 +90,7 @@ class WritesLost:
 
 @dataclass(frozen=True, slots=True)
 class PartitionRestarted:
-    """The server of a partition runs again; it may have lost writes."""
+    """A simulation event: a server of shared data has restarted, and may have lost writes."""
 
     store: SimStore
 

@@ -1,4 +1,4 @@
-"""Programs that agents supervise: each runs while its node operates or is unconfirmed."""
+"""Simulates the programs that agents run while their node operates or awaits the store."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _RESTART_S = (0.1, 0.6)
 
 @dataclass(slots=True)
 class ProgramRunner:
-    """The supervised programs of all machines."""
+    """Simulates the starts, crashes and restarts of the programs that agents run."""
 
     world: Kernel
     rng: Random
 
     def update(self, machine: Machine, *, runs: bool) -> None:
-        """Start or stop the program with its node."""
+        """Start or stop an agent's simulated program, as its node begins or ceases to serve."""
         if self.world.config.supervision is None or machine.has_program:
             return
         if runs and not machine.program:

@@ -28,11 +28,11 @@ _UNKNOWN = 0.2  # probability that a check has no result
 
 @dataclass(slots=True)
 class StepRunner:
-    """The node upgrades of all machines.
+    """Simulates the steps of node upgrades, such as drain and install, on all machines.
 
     Attributes:
-        ran: machine, turn, step and attempt of every step that was done.
-        running: the step that each machine runs now.
+        ran: The machine, node upgrade (turn), step and attempt of every step that was done.
+        running: The step that each machine runs now.
     """
 
     world: Kernel
@@ -41,7 +41,7 @@ class StepRunner:
     running: dict[str, RunTurnStep] = field(default_factory=dict)
 
     def begin(self, machine: Machine, effect: RunTurnStep) -> None:
-        """Begin a step."""
+        """Begin an upgrade step on a simulated machine, and schedule its end."""
         if not effect.order.check_only:
             self.world.observe(self.world, StepBegins(machine, effect.order))
         self.running[machine.place] = effect
@@ -49,7 +49,7 @@ class StepRunner:
         self.world.act_later(machine, self.rng.uniform(*_STEP_S), end)
 
     def stop(self, machine: Machine) -> None:
-        """Stop the running step before it has done anything."""
+        """Cancel a machine's running upgrade step without effect, and report it as failed."""
         effect = self.running.pop(machine.place, None)
         if effect is not None:
             stopped = TurnStepEnded(effect.order, StepOutcome.FAILED, "an operator stopped it")
