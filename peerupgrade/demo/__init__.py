@@ -1,1 +1,1 @@
-"""The demonstration: `peerupgrade demo`."""
+"""The command `peerupgrade demo`, which upgrades a small local cluster under load."""

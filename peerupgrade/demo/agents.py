@@ -37,18 +37,21 @@ _LOG_LINES = 5
 
 
 class DemoError(PeerUpgradeError):
-    """When: the demo cannot continue. State after: it ends all processes. What to do: see hint."""
+    """When: the demo cannot continue. State after: it ends all its processes.
+
+    What to do: follow the hint.
+    """
 
 
 class DemoNode:
-    """One node.
+    """One node of the demo cluster: an agent, and the web service that it runs.
 
     Attributes:
-        agent: process of its agent.
-        member: latest state of the agent, as the cluster reports it.
-        is_ready: the service accepted requests in the latest probe.
-        is_killed: its agent was killed on purpose.
-        requests: number of requests that it received.
+        agent: The process of the agent.
+        member: The latest state of the agent, as the cluster reports it.
+        is_ready: Whether the service accepted requests in the latest probe.
+        is_killed: Whether the agent was killed on purpose.
+        requests: The number of requests that the node has received.
     """
 
     agent: Process
@@ -64,25 +67,25 @@ class DemoNode:
         self.requests = 0
 
     def install(self, version: str) -> None:
-        """Install a version, as a package manager would."""
+        """Install a version on this demo node by writing its VERSION file."""
         (self.home / "VERSION").write_text(version, encoding="ascii")
 
     async def drain(self) -> None:
-        """Stop new requests, and wait for those in progress."""
+        """Take this node out of the demo's load balancer, and wait for requests in progress."""
         (self.home / "drained").touch()
         await asyncio.sleep(_DRAIN_S)
 
     def undrain(self) -> None:
-        """Allow requests again."""
+        """Let the demo's load balancer send requests to this node again."""
         (self.home / "drained").unlink(missing_ok=True)
 
     @property
     def is_available(self) -> bool:
-        """Whether the load balancer may send it a request."""
+        """Whether the demo's load balancer may send this node a request."""
         return self.is_ready and not self.is_killed and not (self.home / "drained").exists()
 
     def options(self, cluster: str, nodes: int) -> Mapping[str, str]:
-        """Return the options of the agent."""
+        """Return the command-line options of this node's agent, in a cluster of `nodes` nodes."""
         service = [sys.executable, "-m", "peerupgrade.demo.service"]
         version, drained = (shlex.quote(str(self.home / name)) for name in ("VERSION", "drained"))
         beside = {"run-listen": f"127.0.0.1:{self.port}", "health-url": f"{self.url}/readyz"}
@@ -109,7 +112,7 @@ class DemoNode:
         """Check that the agent still runs.
 
         Raises:
-            DemoError: it has ended.
+            DemoError: The agent has ended unexpectedly.
         """
         status = self.agent.returncode
         if status is not None and not self.is_killed:
@@ -125,12 +128,12 @@ def _shell(script: str) -> str:
 
 
 class DemoCluster:
-    """All nodes, and the load balancer in front of them.
+    """All nodes of the demo, and the load balancer in front of them.
 
     Attributes:
-        blockers: why the upgrade has not finished, as the cluster itself explains it.
-        master: name of the member that is master; empty if there is none.
-        pids: process ids of all agents that were started.
+        blockers: Why the upgrade has not finished, as the cluster itself explains it.
+        master: The name of the member that is master, or "" if there is none.
+        pids: The process ids of all agents that were started.
     """
 
     def __init__(self, home: Path, store_url: str, session: ClientSession, nodes: int) -> None:
@@ -180,7 +183,7 @@ class DemoCluster:
         """Make a client for any running agent.
 
         Raises:
-            DemoError: none runs.
+            DemoError: No agent is running.
         """
         alive = {node.name for node in self.nodes if not node.is_killed}
         for running in find():
@@ -198,10 +201,10 @@ class DemoCluster:
         return node
 
     async def until(self, reached: Callable[[], bool], what: str, within_s: float = 60.0) -> None:
-        """Wait for a condition.
+        """Poll until `reached()` is true; `what` describes that condition in the error.
 
         Raises:
-            DemoError: it took too long, or an agent has ended.
+            DemoError: It took longer than `within_s`, or an agent has ended.
         """
         deadline_s = time.monotonic() + within_s
         while not reached():

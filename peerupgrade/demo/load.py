@@ -17,14 +17,15 @@ _FAILURES_SHOWN = 3
 
 
 class LoadGenerator:
-    """Writes and reads notes. Requests are never repeated: each failure counts.
+    """The demo's client, which writes and reads notes and counts every failed request.
 
-    Each worker has its own notes, so the last acknowledged value of a note is always known.
+    Requests are never repeated. Each worker has its own notes, so the last acknowledged value of a
+    note is always known.
 
     Attributes:
-        notes: last acknowledged value of each note.
-        served, failed: number of requests.
-        failures: descriptions of the first failures.
+        notes: The last acknowledged value of each note.
+        served, failed: The numbers of successful and of failed requests.
+        failures: Descriptions of the first failures.
     """
 
     def __init__(self, session: ClientSession, cluster: DemoCluster) -> None:
@@ -58,23 +59,23 @@ class LoadGenerator:
         """Read every note through every node.
 
         Returns:
-            Number of notes with their last acknowledged value on every node, and how many of them
-            are stored in the new format.
+            The number of notes that have their last acknowledged value on every node, and how many
+            of them are stored in the new format.
         """
         formats = [
             {await self._read(node, note) for node in self._cluster.nodes} for note in self.notes
         ]
-        return sum(None not in found for found in formats), formats.count({NEW})
+        return sum(None not in seen for seen in formats), formats.count({NEW})
 
     async def _read(self, node: DemoNode, note: str) -> str | None:
-        """Read a note; return its format, or None if its value is wrong."""
-        found = await self._send(node, "GET", note)
-        if found is None:
+        """Read a note through a node; return its format, or None if that fails or is wrong."""
+        answer = await self._send(node, "GET", note)
+        if answer is None:
             return None
-        if found["text"] != self.notes[note]:
-            self._fail(f"{node.name}: {note} is {found['text']!r}, not {self.notes[note]!r}")
+        if answer["text"] != self.notes[note]:
+            self._fail(f"{node.name}: {note} is {answer['text']!r}, not {self.notes[note]!r}")
             return None
-        return str(found["format"])
+        return str(answer["format"])
 
     async def _send(
         self, node: DemoNode, method: str, note: str, body: dict[str, str] | None = None

@@ -16,14 +16,18 @@ _DECISIONS = ["upgrade began", "floor", "raised", "settled", "converted", "compl
 
 
 class Requests(Struct, frozen=True):
-    """Number of requests."""
+    """The numbers of served and failed requests in the demo's JSON report."""
 
     served: int
     failed: int
 
 
 class Records(Struct, frozen=True):
-    """Number of records; see `DemoResult`."""
+    """The counts of notes in the demo's JSON report.
+
+    Of `count` written notes, `kept` have their last value on every node, and `in_new_format` of
+    those are converted. `counted_by_format` has the store's own counts.
+    """
 
     count: int
     kept: int
@@ -39,15 +43,15 @@ class Committed(Struct, frozen=True):
 
 
 class DemoReport(Struct, frozen=True):
-    """Output of `demo --json`; see `DemoResult`.
+    """The JSON output of `peerupgrade demo --json`.
 
     Attributes:
-        ok: everything was right; otherwise `problems` says what was wrong.
-        before, after: acting version, in JSON `from` and `to`.
-        operating: version at which each node operates.
-        killed_master: node whose agent was killed while the master ran there; null if none was.
-        new_master: member that was master after it.
-        pids: processes of the demo.
+        ok: Whether everything was right; otherwise `problems` says what was wrong.
+        before, after: The old and the new acting version, called `from` and `to` in JSON.
+        operating: The version at which each node operates.
+        killed_master: The node whose agent was killed while the master ran there; null if none was.
+        new_master: The member that became master after that.
+        pids: The process ids of the demo.
     """
 
     ok: bool
@@ -68,18 +72,19 @@ class DemoReport(Struct, frozen=True):
 
 @dataclass(slots=True)
 class DemoResult:
-    """The result.
+    """The measurements of one run of the demo, and the problems that its checks have found.
 
     Attributes:
-        kept: notes that have their last acknowledged value on every node.
-        new_format: those of them that are stored in the new format.
-        counted: number of records by format, as counted by the store.
-        switch_s: from the decision to raise the acting version until every node has confirmed it.
-        upgrade_s: duration of the whole upgrade, as recorded by the cluster.
-        killed: node whose agent was killed while the master ran there.
-        successor: member that was master after it.
-        history: changes that the cluster committed to finish the upgrade, with their authors.
-        problems: what is wrong.
+        kept: The number of notes that have their last acknowledged value on every node.
+        new_format: How many of those are stored in the new format.
+        counted: The number of notes by format, as counted by the store.
+        switch_s: The time from the decision to raise the acting version until every node had
+            confirmed it.
+        upgrade_s: The duration of the whole upgrade, as recorded by the cluster.
+        killed: The node whose agent was killed while the master ran there.
+        successor: The member that became master after that.
+        history: The changes that the cluster committed to finish the upgrade, with their authors.
+        problems: Descriptions of the checks that failed.
     """
 
     kept: int = 0
@@ -93,7 +98,7 @@ class DemoResult:
     problems: list[str] = field(default_factory=list)
 
     async def examine(self, cluster: DemoCluster, load: LoadGenerator) -> None:
-        """Read everything back and check it."""
+        """After the upgrade, read all notes and the cluster's history, and note any problems."""
         self.kept, self.new_format = await load.verify()
         state = await cluster.client().cluster()
         for collection in state.collections or ():
@@ -123,7 +128,7 @@ class DemoResult:
         self.problems += [problem for problem, is_right in checks.items() if not is_right]
 
     def report(self, cluster: DemoCluster, load: LoadGenerator) -> DemoReport:
-        """Convert the result for programs."""
+        """Convert the demo's result to the report that `--json` prints."""
         return DemoReport(
             ok=not self.problems,
             problems=self.problems,
@@ -142,7 +147,7 @@ class DemoResult:
         )
 
     def lines(self, load: LoadGenerator) -> list[str]:
-        """Describe the result."""
+        """Return the demo's result as lines of text for the terminal."""
         problems = [f"FAILED: {problem}" for problem in self.problems]
         if self.switch_s is None:
             return problems

@@ -34,7 +34,7 @@ _TRY = ("status", "members", "why", "history", "hold --reason lunch", "release")
 
 @dataclass(frozen=True, slots=True)
 class DemoOptions:
-    """Options of `peerupgrade demo`, which describes them."""
+    """The command-line options of `peerupgrade demo`; its `--help` explains each."""
 
     nodes: int
     as_json: bool
@@ -51,7 +51,8 @@ async def run_demo(options: DemoOptions) -> int:
         for number in _SIGNALS:
             asyncio.get_running_loop().add_signal_handler(number, work.cancel)
         await asyncio.wait((work,))
-    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # a further signal must not change the code
+    # A further signal must not change the exit code.
+    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
     if not work.cancelled():
         return work.result()
     if demo.code is None:
@@ -60,7 +61,7 @@ async def run_demo(options: DemoOptions) -> int:
 
 
 class _Demo:
-    """One run. `code`: exit code, once the result is known."""
+    """One run of the demo. `code` is its exit code, or None until the result is known."""
 
     def __init__(self, options: DemoOptions) -> None:
         self._options = options

@@ -19,7 +19,7 @@ _BLOCKERS_SHOWN = 3
 
 
 class DemoScreen:
-    """Shows what happens, and below them the nodes if `live`."""
+    """Prints the demo's progress messages and, if `live`, a table of the nodes below them."""
 
     def __init__(self, cluster: DemoCluster, client: LoadGenerator, *, live: bool) -> None:
         self._cluster = cluster
@@ -31,7 +31,7 @@ class DemoScreen:
             self.shown = Live(get_renderable=self._nodes, console=self._console)
 
     def say(self, text: str) -> None:
-        """Show a line, with the time since the start."""
+        """Print a progress message, with the seconds since the demo started."""
         passed_s = time.monotonic() - self._started_s
         self._console.print(Text(f"{passed_s:5.1f} s  {text}"), soft_wrap=True)
 

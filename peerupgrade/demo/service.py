@@ -28,21 +28,19 @@ _HAS_SOCKET = "LISTEN_FDS" in os.environ  # from the agent; then two releases ru
 
 
 def member_name(node: str) -> str:
-    """Return the name of the member that the service of a node embeds."""
+    """Return the cluster member name of the node embedded in a demo node's web service."""
     return f"{node}-notes"
 
 
 def member_names(node: str) -> tuple[str, str]:
-    """Return the names of both members on a node: its agent, and the one in its service."""
+    """Return the two cluster members of a demo node: its agent, and its service's own node."""
     return node, member_name(node)
 
 
 class Notes:
-    """The routes.
+    """The HTTP handlers of the demo's service, which keeps notes as shared data.
 
-    Args:
-        node: the embedded node.
-        release: module with `register`, `write` and `read`.
+    `release` is the module of the running release, with `register`, `write` and `read`.
     """
 
     def __init__(self, node: Node, release: Any) -> None:
@@ -52,7 +50,7 @@ class Notes:
         release.register(self._notes)
 
     def app(self) -> web.Application:
-        """Make the application."""
+        """Build the aiohttp application with the routes for notes and for readiness."""
         app = web.Application()
         app.router.add_get("/readyz", self._readyz)
         app.router.add_get("/notes/{id}", self._get)
@@ -107,7 +105,7 @@ async def _serve(node: Node, app: web.Application, port: int) -> None:
 
 
 def main() -> None:
-    """Run the release of the first argument."""
+    """Run the demo's service, with the arguments VERSION CLUSTER HOME PORT."""
     version, cluster, home, port = sys.argv[1:]
     release = import_module(f"peerupgrade.demo.releases.v{version.partition('.')[0]}")
     suffix = f"-{version}" if _HAS_SOCKET and version != "1.0" else ""
