@@ -1,4 +1,4 @@
-"""The file that lists the clusters of a fleet, and what each of them says about itself."""
+"""Reads the file that lists the clusters of a fleet, and asks each cluster for its state."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ _T = TypeVar("_T")
 
 
 class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One table `[[clusters]]`.
+    """One cluster of a fleet, as a `[[clusters]]` table of the fleet file describes it.
 
     Attributes:
-        name: for people.
-        servers: URLs of some of its nodes. The first that answers is asked.
-        token_file: file with the token. Default: `PEERUPGRADE_TOKEN` in the environment.
-        certificate: file with the certificate of its nodes, if no authority has signed it.
-        strategy: options of its rollout, which override those of the command.
+        name: The name shown in messages.
+        servers: The URLs of some of its nodes. The first that answers is asked.
+        token_file: A file with the token. The default is `PEERUPGRADE_TOKEN` in the environment.
+        certificate: A file with the certificate of its nodes, if no authority has signed it.
+        strategy: The options of its rollout, which override those of the command.
     """
 
     name: Annotated[str, Meta(min_length=1)]
@@ -40,10 +40,10 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     strategy: dict[str, Any] = field(default_factory=dict)
 
     def clients(self) -> list[Client]:
-        """Make a client for each server.
+        """Return an API client for each of the cluster's listed nodes.
 
         Raises:
-            ConfigError: the token cannot be read.
+            ConfigError: The token cannot be read.
         """
         if self.token_file:
             token = read_value(self.token_file, f"token_file of {self.name}")
@@ -53,10 +53,10 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return [Client(url, token, **certificates) for url in self.servers]
 
     async def ask(self, question: Callable[[Client], Awaitable[_T]]) -> _T:
-        """Ask the first server that answers.
+        """Call `question` with a client for each listed node in turn, until one answers.
 
         Raises:
-            PeerUpgradeError: why the request failed, or why none has answered.
+            PeerUpgradeError: The request failed, or no node has answered.
         """
         failure: PeerUpgradeError | None = None
         for client in self.clients():
@@ -69,11 +69,11 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Fleet(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A fleet file.
+    """The contents of a fleet file, which lists clusters to upgrade one after the other.
 
     Attributes:
-        clusters: in the order in which they are upgraded.
-        soak_s: seconds that each one must run the version before the next one is upgraded.
+        clusters: The clusters, in the order in which they are upgraded.
+        soak_s: The seconds that each cluster must run the version before the next is upgraded.
     """
 
     clusters: Annotated[tuple[FleetCluster, ...], Meta(min_length=1)]
@@ -81,14 +81,14 @@ class Fleet(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 def read_fleet(path: Path) -> Fleet:
-    """Read a fleet file.
+    """Read and validate the TOML file that lists the clusters of a fleet.
 
     Raises:
-        ConfigError: it cannot be used; the message names the place.
+        ConfigError: The file is unreadable or invalid. The message says where.
     """
-    found = read_toml(path, Fleet.__struct_fields__)
+    table = read_toml(path, Fleet.__struct_fields__)
     try:
-        fleet = msgspec.convert(found, Fleet)
+        fleet = msgspec.convert(table, Fleet)
     except msgspec.ValidationError as error:
         raise ConfigError(f"{path}: {error}", hint="see peerupgrade guide rollouts") from None
     names = [cluster.name for cluster in fleet.clusters]
@@ -101,13 +101,14 @@ def read_fleet(path: Path) -> Fleet:
 
 
 class ClusterState(Struct, frozen=True):
-    """What a cluster says about itself.
+    """The state of one cluster, as `peerupgrade fleet status` shows it.
 
     Attributes:
         state: `unreachable`, `upgrading`, `paused`, `blocked` or `ready`.
-        members: how many have each version installed.
-        note: what it is waiting for, or why it does not answer.
-        ended_at_ms: when its last upgrade was completed; `now_ms`: the same clock now.
+        members: How many members have each version installed.
+        note: What the cluster is waiting for, or why it does not answer.
+        ended_at_ms: When its last upgrade was completed.
+        now_ms: The current time on the same clock.
     """
 
     name: str
@@ -120,17 +121,17 @@ class ClusterState(Struct, frozen=True):
 
 
 class FleetState(Struct, frozen=True):
-    """Output of `fleet start` and `fleet status`: the clusters in the order of the file."""
+    """The JSON output of `fleet start` and `fleet status`, in the order of the fleet file."""
 
     clusters: tuple[ClusterState, ...]
 
 
 async def state_of(cluster: FleetCluster) -> ClusterState:
-    """Ask a cluster for its state."""
+    """Ask a cluster of a fleet for its state, which is "unreachable" if it does not answer."""
 
     async def read(client: Client) -> tuple[Cluster, Upgrade, list[str]]:
         blockers = (await client.why()).blockers or ()
-        waits = [one.evidence for one in blockers if not one.in_progress]
+        waits = [blocker.evidence for blocker in blockers if not blocker.in_progress]
         return await client.cluster(), await client.upgrade(), waits
 
     try:

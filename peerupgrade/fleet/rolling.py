@@ -26,7 +26,10 @@ _PATIENCE_S = 30.0  # a node that has just been restarted can block a cluster fo
 
 
 class Order(Struct, frozen=True):
-    """What every cluster is told; `strategy`: options as for `Client.start_upgrade`."""
+    """The upgrade that every cluster of a fleet is asked to run.
+
+    `strategy` has the rollout options that `Client.start_upgrade` takes.
+    """
 
     version: str
     by: str
@@ -35,11 +38,11 @@ class Order(Struct, frozen=True):
 
 
 async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
-    """Upgrade every cluster.
+    """Upgrade the clusters of a fleet one after the other, reporting their progress.
 
     Raises:
-        RefusedError: a cluster refuses the upgrade, or needs an operator.
-        PeerUpgradeError: a cluster does not answer, or its settings are wrong.
+        RefusedError: A cluster refuses the upgrade, or needs an operator.
+        PeerUpgradeError: A cluster does not answer, or its settings are wrong.
     """
     before: FleetCluster | None = None
     for cluster in fleet.clusters:
@@ -54,24 +57,27 @@ async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
 
 
 async def _needs_version(cluster: FleetCluster, version: str) -> bool:
-    """Ask whether nodes need the version. Only their cluster knows that v2.0 is its 2.0."""
+    """Ask a cluster whether any of its nodes still needs to be upgraded to a version.
+
+    Only the cluster can compare versions by its scheme, in which v2.0 may equal 2.0.
+    """
     plan = await cluster.ask(lambda client: client.plan_upgrade(version=version, sample=1))
     return bool(plan.order)
 
 
 async def _begin(cluster: FleetCluster, order: Order) -> str:
-    """Start or continue the rollout, and return its id; "" if there is nothing to do."""
+    """Start or join a cluster's rollout, and return its id; "" if there is nothing to do."""
 
     async def begin(client: Client) -> str:
-        found = await client.upgrade()
-        if found.rollout is None or found.rollout.version != order.version:
-            found = await client.start_upgrade(
+        upgrade = await client.upgrade()
+        if upgrade.rollout is None or upgrade.rollout.version != order.version:
+            upgrade = await client.start_upgrade(
                 version=order.version,
                 by=order.by,
                 reason=order.reason,
                 strategy={**order.strategy, **cluster.strategy},
             )
-        rollout = found.rollout or found.last_rollout  # a short one may have ended
+        rollout = upgrade.rollout or upgrade.last_rollout  # a short one may have ended
         return rollout.id if rollout is not None else ""
 
     try:
@@ -97,7 +103,7 @@ async def _until_complete(cluster: FleetCluster, rollout_id: str, report: Report
 
 
 async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
-    """Let the previous cluster run the version for a while; it must stay healthy."""
+    """Wait until an upgraded cluster has run its version for `soak_s`; fail if it gets stuck."""
     watch = _Watch(report)
     while True:
         state = await watch.poll(cluster)
@@ -110,7 +116,7 @@ async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
 
 
 class _Watch:
-    """Polls a cluster, and reports what is new."""
+    """Polls one cluster of a fleet, reports changes, and notices when it needs an operator."""
 
     def __init__(self, report: Report) -> None:
         self._report, self._reported = report, ""
@@ -120,7 +126,7 @@ class _Watch:
         """Return the state of a cluster.
 
         Raises:
-            RefusedError: it needs an operator.
+            RefusedError: The cluster is paused, or has been blocked for too long.
         """
         state, now_s = await state_of(cluster), asyncio.get_running_loop().time()
         if state.note:
@@ -135,7 +141,7 @@ class _Watch:
         return state
 
     def report_once(self, name: str, what: str) -> None:
-        """Report a text, unless it is the same as the last one."""
+        """Report a status text for the cluster `name`, unless it repeats the last one."""
         if what != self._reported:
             self._reported = what
             self._report(name, what)
