@@ -1,4 +1,4 @@
-"""A store, and a cluster of real nodes in several processes."""
+"""Sets up a load test: a store, and a cluster of real nodes in several worker processes."""
 
 from __future__ import annotations
 
@@ -59,12 +59,12 @@ def is_in_memory(path: Path) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class StoreFacts:
-    """Resources of the store.
+    """The resource use and the limits of a Redis server, as its INFO command reports them.
 
     Attributes:
-        connections, connections_max: open ones, and the limit.
-        memory_bytes, memory_max_bytes: used, and the limit; 0: there is none.
-        cpu_s: CPU time of the server so far.
+        connections, connections_max: The number of open connections, and their limit.
+        memory_bytes, memory_max_bytes: The used memory, and its limit or 0 without one.
+        cpu_s: The CPU time of the server so far.
     """
 
     connections: int
@@ -76,13 +76,13 @@ class StoreFacts:
 
 @dataclass(frozen=True, slots=True)
 class StorePlace:
-    """A store, and a directory for the state of nodes.
+    """The Redis server of a load test, and a directory for the state of its nodes.
 
     Attributes:
-        url: of the store.
-        home: the directory.
-        server: None for an existing store.
-        mark: every cluster here has a name that begins with it.
+        url: The URL of the store.
+        home: The directory for the state of the nodes.
+        server: The server that the test has started, or None for an existing store.
+        mark: The prefix of the names of all clusters of this test.
     """
 
     url: str
@@ -91,7 +91,10 @@ class StorePlace:
     mark: str = field(default_factory=lambda: f"load-{token_hex(4)}")
 
     def new_cluster(self) -> str:
-        """Return a unique name. The keys of all names are on the same server of a Redis Cluster."""
+        """Return a new, unique cluster name for the load test.
+
+        All such names hash to one slot, so their keys are on one server of a Redis Cluster.
+        """
         slot = slot_of(self.mark)
         names = (f"{self.mark}-{number:x}" for number in count(randbits(32)))
         return next(name for name in names if slot_of(name) == slot)
@@ -102,10 +105,12 @@ class StorePlace:
 
     @asynccontextmanager
     async def line(self, doing: str = "measure the store") -> AsyncIterator[Line]:
-        """Open a connection to the server that has the clusters' keys.
+        """Open a connection to the Redis server that has the keys of the test's clusters.
+
+        `doing` describes the purpose in error messages.
 
         Raises:
-            UnavailableError, ConfigError: as for `RedisLink.connect`.
+            UnavailableError, ConfigError: The server does not answer, or refuses the connection.
         """
         link = self._link()
         async with aclosing(await link.connect()) as line:
@@ -113,10 +118,10 @@ class StorePlace:
                 yield line
 
     async def check_writes(self) -> None:
-        """Write nothing, which a store refuses if it refuses other writes.
+        """Check that the store accepts writes, with an empty write that changes nothing.
 
         Raises:
-            UnavailableError, ConfigError: the store refuses writes.
+            UnavailableError, ConfigError: The store refuses writes.
         """
         async with self.line("write to the store") as line:
             await line.ask("SETRANGE", Keys(self.mark).probe, 0, "")
@@ -132,7 +137,7 @@ class StorePlace:
         return reply.remaining_ms / 1000
 
     async def round_trip_s(self) -> float:
-        """Measure the median time of a PING."""
+        """Measure the median round-trip time of a PING to the store, in seconds."""
         took_s = []
         async with self.line() as line:
             for _ in range(_PINGS):
@@ -142,26 +147,28 @@ class StorePlace:
         return statistics.median(took_s)
 
     async def facts(self) -> StoreFacts:
-        """Read the resources of the store."""
+        """Read the store's current connections, memory and CPU time."""
         async with self.line() as line:
-            text = "".join([await line.ask("INFO", one) for one in ("clients", "memory", "cpu")])
-        found = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+            text = "".join(
+                [await line.ask("INFO", section) for section in ("clients", "memory", "cpu")]
+            )
+        info = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
         return StoreFacts(
-            connections=int(found["connected_clients"]),
-            connections_max=int(found.get("maxclients", 0)),
-            memory_bytes=int(found["used_memory"]),
-            memory_max_bytes=int(found.get("maxmemory", 0)),
-            cpu_s=float(found["used_cpu_user"]) + float(found["used_cpu_sys"]),
+            connections=int(info["connected_clients"]),
+            connections_max=int(info.get("maxclients", 0)),
+            memory_bytes=int(info["used_memory"]),
+            memory_max_bytes=int(info.get("maxmemory", 0)),
+            cpu_s=float(info["used_cpu_user"]) + float(info["used_cpu_sys"]),
         )
 
     async def sent_bytes(self) -> int:
-        """Return how much the server has sent since it was started."""
+        """Return how many bytes the store's server has sent since it was started."""
         async with self.line() as line:
             text: str = await line.ask("INFO", "stats")
         return int(text.partition("total_net_output_bytes:")[2].split()[0])
 
     async def clean(self) -> None:
-        """Delete all keys of these clusters from the store, or log which ones are left."""
+        """Delete all keys of the load test from the store, or log which ones are left."""
         pattern = f"pu:{{{self.mark}*"
         cursor = "0"
         try:
@@ -180,13 +187,13 @@ class StorePlace:
 
 @asynccontextmanager
 async def store_place(url: str, *, on_disk: bool = False) -> AsyncIterator[StorePlace]:
-    """Use the store at a URL, or start a server that listens on TCP.
+    """Provide a load test's store: the one at `url` or, if that is empty, a new server.
 
     At the end, an existing store has no key of the test left. The state of the nodes and of a new
     server is kept in memory, unless `on_disk` is set.
 
     Raises:
-        UnavailableError, ConfigError: the store does not answer, or refuses writes.
+        UnavailableError, ConfigError: The store does not answer, or refuses writes.
     """
     async with AsyncExitStack() as stack:
         parent = parent_directory(on_disk=on_disk)
@@ -206,18 +213,24 @@ async def store_place(url: str, *, on_disk: bool = False) -> AsyncIterator[Store
 
 @dataclass(frozen=True, slots=True)
 class Crowd:
-    """The nodes; the last one is upgraded last."""
+    """The nodes of a load test, and the worker processes in which they run.
+
+    The last node in `names` is upgraded last, which triggers the switch.
+    """
 
     names: Sequence[str]
     workers: Sequence[WorkerProcess]
     place: StorePlace
 
     async def ask(self, do: str, **what: Any) -> list[Any]:
-        """Send the same request to all processes."""
+        """Call the method named `do` in all worker processes, and return their results."""
         return await ask_all(self.workers, do, **what)
 
     async def install(self, names: Sequence[str], version: str, quiet_s: float = 0.0) -> float:
-        """Install a version on some nodes; see `NodeWorker.install`."""
+        """Install a version on the named nodes; return the monotonic time of the last group.
+
+        Each worker waits `quiet_s` before it answers, so as not to disturb the measurement.
+        """
         async with self.limit(f"were admitted with {version}"):
             moments = [
                 await worker.ask("install", names=own, version=version, quiet_s=quiet_s)
@@ -230,7 +243,9 @@ class Crowd:
         """Wait until all nodes operate at a version."""
 
         async def reached() -> bool:
-            return all(one == version for share in await self.ask("operating") for one in share)
+            return all(
+                operating == version for share in await self.ask("operating") for operating in share
+            )
 
         await self.until(reached, f"operate at {version}")
 
@@ -243,17 +258,17 @@ class Crowd:
         await self.until(reached, f"know that {version} is complete")
 
     async def marks(self, version: str) -> dict[str, dict[str, float]]:
-        """Return the marks of each node."""
+        """Return each node's event times for the switch to a version, by node and event name."""
         return {
             k: v for share in await self.ask("marks", version=version) for k, v in share.items()
         }
 
     async def until(self, reached: Callable[[], Awaitable[bool]], what: str) -> None:
-        """Poll until a condition holds.
+        """Poll until `reached()` is true; `what` describes that condition in the error.
 
         Raises:
-            UnavailableError: a node cannot continue.
-            RuntimeError: it took too long.
+            UnavailableError: A node cannot continue.
+            RuntimeError: It took too long.
         """
         async with self.limit(what):
             for number in count(1):
@@ -265,7 +280,10 @@ class Crowd:
 
     @asynccontextmanager
     async def limit(self, what: str) -> AsyncIterator[None]:
-        """Limit the time in which all nodes must do something."""
+        """Raise `RuntimeError` if the block outlasts a limit that grows with the cluster's size.
+
+        `what` completes the message "not all of N nodes ... in time".
+        """
         try:
             async with asyncio.timeout(_FORMED_S + _FORMED_EACH_S * len(self.names)):
                 yield
@@ -282,15 +300,15 @@ async def gathered(
     whole: bool = False,
     module: str = "peerupgrade.loadtest.worker",
 ) -> AsyncIterator[Crowd]:
-    """Start the processes of a cluster; `form` starts its nodes.
+    """Start the worker processes of a load test, without nodes yet; `form` starts those.
 
     Args:
-        place: the store.
-        count: number of nodes.
-        processes: number of processes that share them.
-        whole: whether the nodes have all features. Up to `ALONE_MAX` of these each have their own
+        place: The store and the directory of the test.
+        count: The number of nodes.
+        processes: The number of processes that share the nodes.
+        whole: Whether the nodes have all features. Up to `ALONE_MAX` such nodes each have their own
             process.
-        module: the program of the processes.
+        module: The Python module that each process runs.
     """
     names = [f"n{number:04}" for number in range(count)]
     alone = whole and count <= ALONE_MAX
@@ -302,7 +320,7 @@ async def gathered(
 async def begin(
     crowd: Crowd, worker: WorkerProcess, names: Sequence[str], cluster: str, **settings: Any
 ) -> None:
-    """Start some nodes of one process."""
+    """Create and start the named nodes in one worker process of a load test."""
     asked = {
         "installed": "1.0",
         "whole": False,
@@ -319,7 +337,7 @@ async def form(crowd: Crowd, **settings: Any) -> str:
     settings["bootstrap_expect"] = len(crowd.names)
     async with crowd.limit("were admitted"):
         await asyncio.gather(
-            *(begin(crowd, one, one.names, cluster, **settings) for one in crowd.workers)
+            *(begin(crowd, worker, worker.names, cluster, **settings) for worker in crowd.workers)
         )
     await crowd.all_operate("1.0")
     return cluster

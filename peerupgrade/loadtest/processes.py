@@ -24,11 +24,11 @@ _LINE_BYTES_MAX = 2**24
 
 
 class WorkerProcess:
-    """A worker process.
+    """A child process of a load test, whose methods are called over stdin and stdout.
 
     Args:
-        module: module to run, which calls `run_worker`.
-        names: names of the nodes that it is for.
+        module: The Python module to run, which calls `run_worker`.
+        names: The names of the nodes that the process hosts.
     """
 
     def __init__(self, module: str, names: Sequence[str]) -> None:
@@ -46,11 +46,11 @@ class WorkerProcess:
         )  # fmt: skip
 
     async def ask(self, do: str, **what: Any) -> Any:
-        """Call an operation, and return its result.
+        """Call the method named `do` in the worker process, and return its result.
 
         Raises:
-            UnavailableError: the operation has raised a `PeerUpgradeError`.
-            RuntimeError: the process has ended.
+            UnavailableError: The method has raised a `PeerUpgradeError`.
+            RuntimeError: The process has ended.
         """
         assert self.process.stdin is not None
         assert self.process.stdout is not None
@@ -79,27 +79,29 @@ class WorkerProcess:
 async def workers(
     module: str, shares: Sequence[Sequence[str]]
 ) -> AsyncIterator[list[WorkerProcess]]:
-    """Start one process for each non-empty share of names."""
+    """Start a worker process for each non-empty list of node names; kill all at the end."""
     made = [WorkerProcess(module, share) for share in shares if share]
     try:
         await asyncio.gather(*(worker.start() for worker in made))
         yield made
     finally:
-        await asyncio.gather(*(one.kill() for one in made if hasattr(one, "process")))
+        await asyncio.gather(*(worker.kill() for worker in made if hasattr(worker, "process")))
 
 
 async def ask_all(asked: Sequence[WorkerProcess], do: str, **what: Any) -> list[Any]:
-    """Call the same operation in all running processes."""
-    return list(await asyncio.gather(*(one.ask(do, **what) for one in asked if one.answers)))
+    """Call the method named `do` in all running worker processes, and return the results."""
+    return list(
+        await asyncio.gather(*(worker.ask(do, **what) for worker in asked if worker.answers))
+    )
 
 
 def shared(names: Sequence[str], processes: int) -> list[list[str]]:
-    """Divide names among processes."""
+    """Divide node names evenly among a number of processes."""
     return [list(names[at::processes]) for at in range(processes)]
 
 
 def run_worker(make: type) -> None:
-    """Run a worker: make an object, and call its methods as requested."""
+    """Be a worker process: instantiate a class, and call its methods as stdin requests."""
     buffer_stdout()
     uvloop.run(_serve_requests(make))
 

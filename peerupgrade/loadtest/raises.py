@@ -1,4 +1,4 @@
-"""Measures raises of the acting version, stage by stage."""
+"""Measures how long a rise of the acting version (a raise) takes, stage by stage."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from peerupgrade.loadtest.crowd import Crowd
 
 
 class RaiseStage(NamedTuple):
-    """A part of a raise; it ends when the last node reaches the mark.
+    """One measured stage of a switch to a new acting version.
+
+    The stage ends when the last node has recorded the event `mark`.
 
     Attributes:
         by_nodes: Whether every node works in this stage, or only the store and the master.
@@ -38,18 +40,18 @@ STAGES = (
 
 
 def quiet_s(nodes: int) -> float:
-    """Return how long a cluster is not queried, because that would delay its nodes."""
+    """Return how long to leave a switching cluster alone, as queries would slow its nodes."""
     return 0.2 + nodes / 2_000
 
 
 async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
-    """Upgrade all nodes, and measure the raise.
+    """Upgrade all nodes, and measure how long they take to switch to the new version.
 
     Returns:
-        Seconds by name. `raise`: from the last report to the last callback; `confirmed`: from
-        the last report to the last confirmation; `broadcast`: from the commit of the master to the
-        last callback; `stage_...`: additional time of each stage; `cpu` and `store_cpu`: CPU time
-        of all nodes and of the store.
+        Durations in seconds, by name. `raise` is the time from the last node's report of its
+        upgrade to the last callback, and `confirmed` that to the last confirmation. `broadcast` is
+        the time from the master's commit to the last callback. Each `stage_...` is the additional
+        time of one stage. `cpu` and `store_cpu` are the CPU time of all nodes and of the store.
     """
     *others, last = crowd.names
     await crowd.install(others, version)
@@ -85,22 +87,22 @@ def _stages(marks: Mapping[str, Mapping[str, float]], last: str) -> dict[str, fl
     reached_s["store"] = marks[last]["admitted"]
     committing_s = reached_s["floor"]
     done_s = reached_s["callback"]
-    found = {"raise": done_s - began_s, "broadcast": done_s - committing_s}
-    found["confirmed"] = reached_s["confirm"] - began_s
+    durations_s = {"raise": done_s - began_s, "broadcast": done_s - committing_s}
+    durations_s["confirmed"] = reached_s["confirm"] - began_s
     before_s = began_s
     for stage in STAGES:
-        found[f"stage_{stage.name}"] = max(0.0, reached_s[stage.name] - before_s)
+        durations_s[f"stage_{stage.name}"] = max(0.0, reached_s[stage.name] - before_s)
         before_s = max(before_s, reached_s[stage.name])
-    return found
+    return durations_s
 
 
 def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
-    """Return when the last node reached a mark."""
-    return max(one[what] for one in marks if what in one)
+    """Return the time at which the last node recorded the event `what`."""
+    return max(of_node[what] for of_node in marks if what in of_node)
 
 
 async def start_bare(crowd: Crowd) -> None:
-    """Start as many bare nodes in the same processes; see `two_phase`."""
+    """Start one minimal comparison node (a "bare" node) per real node, in the same processes."""
     cluster, nodes = crowd.place.new_cluster(), len(crowd.names)
     await asyncio.gather(
         *(
@@ -118,7 +120,7 @@ async def start_bare(crowd: Crowd) -> None:
 
 
 async def bare_raise(crowd: Crowd) -> float:
-    """Measure the seconds until the last bare node has switched."""
+    """Switch the minimal comparison nodes once; return the seconds until the last has done so."""
     began_s = await crowd.workers[0].ask("raise_bare")
     await asyncio.sleep(quiet_s(len(crowd.names)))
     return float(max(at for share in await crowd.ask("switched_bare") for at in share) - began_s)

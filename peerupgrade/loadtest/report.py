@@ -23,7 +23,7 @@ _LEGEND = {
 
 
 def findings(result: LoadTestResult) -> Iterator[str]:
-    """Yield what the measurements mean, the most important one first."""
+    """Yield sentences that explain a load test's measurements, the most important first."""
     took_ms, limit_ms = statistics.median(result.raise_ms), statistics.median(result.limit_ms)
     yield (
         f"{result.nodes:,} nodes have switched to a new version {_duration(took_ms)} after the last"
@@ -46,7 +46,7 @@ def findings(result: LoadTestResult) -> Iterator[str]:
 
 
 def _conditions(result: LoadTestResult) -> str:
-    """Say where the state was saved, because a write to a disk can take longer than all else."""
+    """Say whether the nodes saved their state on disk or in memory, which affects the times."""
     if not result.state_in_memory:
         return "The nodes saved their state on this machine's disk, which they all share."
     return (
@@ -70,18 +70,18 @@ def _advice(result: LoadTestResult) -> str:
 
 
 def stage_rows(result: LoadTestResult) -> Iterator[tuple[str, str]]:
-    """Yield the stages of a raise with their median times."""
+    """Yield a table row with the median time of each stage of the switch to a new version."""
     for stage in STAGES:
         text = f"after the switch: {stage.text}" if stage.after_switch else stage.text
         yield text, _duration(result.stages_ms[stage.name])
 
 
 def picture(result: LoadTestResult) -> str:
-    """Draw the stages of a raise, one below the other, as SVG."""
+    """Draw the median time of each stage of the switch to a new version, as an SVG bar chart."""
     whole_ms = sum(result.stages_ms.values()) or 1.0
     legend_y = 60 + _ROW * len(STAGES)
     height = legend_y + _ROW
-    parts = [
+    elements = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {height}"'
         ' font-family="sans-serif" font-size="14">',
         f'<rect width="{_WIDTH}" height="{height}" fill="white"/>',
@@ -92,7 +92,7 @@ def picture(result: LoadTestResult) -> str:
         took_ms, y = result.stages_ms[stage.name], 48 + _ROW * row
         x, width = _LEFT + _BAR * before_ms / whole_ms, max(1.0, _BAR * took_ms / whole_ms)
         colour = _colour(stage)
-        parts += [
+        elements += [
             _text(12, y + 15, stage.text),
             f'<rect x="{x:.1f}" y="{y}" width="{width:.1f}" height="{_ROW - 8}" fill="{colour}"/>',
             _text(x + width + 6, y + 15, _duration(took_ms)),
@@ -100,11 +100,11 @@ def picture(result: LoadTestResult) -> str:
         before_ms += took_ms
     for number, (colour, meaning) in enumerate(_LEGEND.items()):
         left = 12 + number * _WIDTH // len(_LEGEND)
-        parts += [
+        elements += [
             f'<rect x="{left}" y="{legend_y}" width="14" height="14" fill="{colour}"/>',
             _text(left + 20, legend_y + 12, meaning),
         ]
-    return "\n".join([*parts, "</svg>", ""])
+    return "\n".join([*elements, "</svg>", ""])
 
 
 def _colour(stage: RaiseStage) -> str:
@@ -122,6 +122,6 @@ def _duration(ms: float) -> str:
 
 
 def _rounded(count: int) -> str:
-    """Keep two digits, because the number is extrapolated."""
+    """Format a count rounded to two significant digits, because it is only an extrapolation."""
     digits = len(str(count))
     return f"{round(count, 2 - digits) if digits > 2 else count:,}"

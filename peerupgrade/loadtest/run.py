@@ -30,20 +30,22 @@ _CONNECTIONS_PER_NODE = 2  # for requests and messages, and for the lock once it
 
 @dataclass(frozen=True, slots=True)
 class LoadTestResult:
-    """Measurements of a store. Lists have one value for each version.
+    """The measurements of a load test. Each list has one value per switch of version.
 
     Attributes:
-        nodes, processes: number of nodes, and of the processes that ran them.
-        formed_s: until all nodes operated.
-        raise_ms: from the last node's upgrade until the last node had switched.
-        limit_ms: the same for bare nodes; see `two_phase`.
-        stages_ms: median by name of the stage; see `raises.STAGES`.
-        busy_share: how busy the CPUs of this machine were with the nodes.
-        store_busy_share: how busy one CPU was with the store.
-        round_trip_ms: of a PING to the store before the test.
-        connections_per_node: to the store, at most.
-        nodes_max: nodes for which the store has enough connections and memory; 0: no limit.
-        confirmed_ms: From the last node's upgrade until every node had confirmed its switch.
+        nodes, processes: The number of nodes, and of the processes that ran them.
+        formed_s: The time until all nodes operated.
+        raise_ms: The time from the last node's upgrade until the last node had switched.
+        limit_ms: The same time for minimal nodes without any checks, as a lower bound.
+        stages_ms: The median time of each stage in `raises.STAGES`, by name.
+        busy_share: How busy the CPUs of this machine were with the nodes, from 0 to 1.
+        store_busy_share: How busy one CPU was with the store, from 0 to 1.
+        round_trip_ms: The time of a PING to the store before the test.
+        connections_per_node: The most connections that a node opens to the store.
+        nodes_max: The number of nodes for which the store has enough connections and memory, or 0
+            without a limit.
+        confirmed_ms: The time from the last node's upgrade until every node had confirmed its
+            switch.
         state_in_memory: Whether the nodes saved their state in memory instead of on a disk.
     """
 
@@ -65,18 +67,18 @@ class LoadTestResult:
 async def run_load_test(
     store: str, nodes: int, versions: int, processes: int, progress: Progress
 ) -> LoadTestResult:
-    """Measure a store; no key of the test is left in it afterwards.
+    """Measure how fast real nodes switch versions on a store, and leave no key in it.
 
     Args:
-        store: URL; "": a new server on this machine.
-        nodes: number of nodes.
-        versions: number of versions that they switch to.
-        processes: number of processes that share the nodes.
-        progress: called regularly.
+        store: The URL of the store, or "" for a new server on this machine.
+        nodes: The number of nodes.
+        versions: The number of versions that the nodes switch to.
+        processes: The number of processes that share the nodes.
+        progress: Is called regularly with the current activity and the completed share.
 
     Raises:
-        UnavailableError, ConfigError: the store cannot be used.
-        RuntimeError: the nodes did not form a cluster or switch in time.
+        UnavailableError, ConfigError: The store cannot be used.
+        RuntimeError: The nodes did not form a cluster or switch in time.
     """
     raises: list[Mapping[str, float]] = []
     limits_ms: list[float] = []
@@ -98,14 +100,14 @@ async def run_load_test(
                 raises.append(await one_raise(crowd, f"1.{number + 1}"))
                 limits_ms.append(await bare_raise(crowd) * 1000)
         progress("deleting the keys of the test", 1.0)
-    medians = {name: statistics.median(one[name] for one in raises) for name in raises[0]}
+    medians = {name: statistics.median(measured[name] for measured in raises) for name in raises[0]}
     stages_ms = {stage.name: medians[f"stage_{stage.name}"] * 1000 for stage in STAGES}
     took_s = sum(stages_ms.values()) / 1000
     return LoadTestResult(
         nodes=nodes,
         processes=len(crowd.workers),
         formed_s=formed_s,
-        raise_ms=[one["raise"] * 1000 for one in raises],
+        raise_ms=[measured["raise"] * 1000 for measured in raises],
         limit_ms=limits_ms,
         stages_ms=stages_ms,
         busy_share=min(1.0, medians["cpu"] / took_s / (os.cpu_count() or 1)),
@@ -113,13 +115,13 @@ async def run_load_test(
         round_trip_ms=round_trip_s * 1000,
         connections_per_node=_CONNECTIONS_PER_NODE,
         nodes_max=_nodes_max(before, formed, nodes),
-        confirmed_ms=[one["confirmed"] * 1000 for one in raises],
+        confirmed_ms=[measured["confirmed"] * 1000 for measured in raises],
         state_in_memory=is_in_memory(place.home),
     )
 
 
 def _nodes_max(before: StoreFacts, formed: StoreFacts, nodes: int) -> int:
-    """Extrapolate from the memory that the nodes took, and from their connections."""
+    """Estimate how many nodes the store's connections and memory allow; 0 without a limit."""
     limits = []
     if before.connections_max:
         free = before.connections_max - before.connections

@@ -1,4 +1,4 @@
-"""The least that any program must do for a raise with the same guarantees, to compare with.
+"""A minimal two-phase switch of version, whose time is the lower bound for a load test.
 
 Theory of operation: each bare node has one connection and a file. The last upgrade is reported to a
 coordinator. It publishes the coming version, which every node acknowledges; then it publishes the
@@ -34,7 +34,10 @@ end
 
 
 class _BareNode(Line):
-    """A node without anything but the protocol. `switched_s`: when it last switched."""
+    """A minimal node for comparison, which only acknowledges, saves and confirms a switch.
+
+    `switched_s` is the monotonic time at which it last switched.
+    """
 
     def __init__(self, reply: bytes, file: Path) -> None:
         super().__init__(_TIMEOUT_S, binary=True)
@@ -44,14 +47,14 @@ class _BareNode(Line):
         self.switched_s = 0.0
 
     def received(self, reply: Any) -> None:
-        """Handle a message, or a reply if something waits for it."""
+        """Handle a broadcast from Redis, or pass a reply on to the request that awaits it."""
         if isinstance(reply, PushNotification) and reply[0] == b"message":
             self._follow(reply[2])
         elif self._pending:
             super().received(reply)
 
     def _follow(self, message: bytes) -> None:
-        """Save a switch, and reply."""
+        """Answer a broadcast of the coordinator, after saving it to disk if it is the switch."""
         if message == _SWITCH:
             os.pwrite(self.file, message, 0)
             self.switched_s = time.monotonic()
@@ -59,11 +62,11 @@ class _BareNode(Line):
 
 
 class BareNodes:
-    """The bare nodes of one process.
+    """The minimal comparison nodes of one load test process, which switch without any checks.
 
     Args:
-        store, cluster: where their keys are.
-        nodes: number of nodes in all processes.
+        store, cluster: The URL of the store, and the name under which their keys are kept.
+        nodes: The number of such nodes in all processes together.
     """
 
     def __init__(self, store: str, cluster: str, nodes: int) -> None:
@@ -77,7 +80,7 @@ class BareNodes:
         self._counted: asyncio.Queue[str] = asyncio.Queue()  # one message when all have replied
 
     async def start(self, count: int, home: Path) -> None:
-        """Connect some nodes."""
+        """Create `count` minimal nodes with files in `home`, and subscribe them to the store."""
         home.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240 - before anything is measured
         with redis_errors(self._link.url, "start the bare nodes"):
             client = await self._link.connect()
@@ -90,7 +93,7 @@ class BareNodes:
                 await node.ask(b"SUBSCRIBE", self._channel)
 
     async def raise_all(self) -> float:
-        """Coordinate one raise; return when it began."""
+        """Lead all minimal nodes through one switch; return the monotonic time of its start."""
         if self._coordinator is None:
             self._coordinator = await self._link.connect()
             await self._coordinator.subscribe([self._coordinating], self._counted.put_nowait)
@@ -106,7 +109,7 @@ class BareNodes:
         return began_s
 
     def switched_s(self) -> list[float]:
-        """Return when each node last switched."""
+        """Return the monotonic time at which each minimal node last switched its version."""
         return [node.switched_s for node in self._made]
 
     async def aclose(self) -> None:

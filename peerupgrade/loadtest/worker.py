@@ -44,13 +44,13 @@ _FAILING_S = 5.0  # a store that does not answer for a shorter time may only be 
 
 
 class NodeTimes:
-    """Recorded times of one node.
+    """The times of events on one node of a load test, on the monotonic clock.
 
     Attributes:
-        marks: time of each event, by version and name.
-        claimed_s: when it last became master.
-        admitted_s: when it was last admitted.
-        calls: number of requests to the store, by kind.
+        marks: The time of each event, by version and event name.
+        claimed_s: When the node last became master.
+        admitted_s: When the node was last admitted.
+        calls: The number of requests to the store, by kind.
     """
 
     def __init__(self) -> None:
@@ -60,12 +60,12 @@ class NodeTimes:
         self.calls: Counter[str] = Counter()
 
     def mark(self, version: Version | str | None, what: str) -> None:
-        """Record the time of an event, unless it was recorded before."""
+        """Record the time of an event in the switch to a version, unless it is already recorded."""
         self.marks[str(version)].setdefault(what, time.monotonic())
 
 
 class NotedStore:
-    """A store that records times."""
+    """A wrapper for a node's store connection that records the times of important requests."""
 
     def __init__(self, store: Store, notes: NodeTimes) -> None:
         self._store, self._notes = store, notes
@@ -74,7 +74,7 @@ class NotedStore:
         self.read_notes, self.write_notes = store.read_notes, store.write_notes
 
     async def call(self, request: Request) -> Reply:
-        """See `ports`."""
+        """Pass a request to the store, count it, and record the time if it marks a stage."""
         notes = self._notes
         notes.calls[type(request).__name__] += 1
         match request:
@@ -100,39 +100,39 @@ class NotedStore:
 
 
 class BusFilter:
-    """Pub/sub whose messages pass through `pass_on`."""
+    """A base for wrappers that see, and may drop, the broadcasts that a node receives."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
 
     @property
     def failure(self) -> Failed | None:
-        """See `ports`."""
+        """The current failure of the wrapped subscription to broadcasts, or None."""
         return self._bus.failure
 
     @property
     def failing_s(self) -> float:
-        """See `ports`."""
+        """The seconds for which the wrapped subscription to broadcasts has been failing."""
         return self._bus.failing_s
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
-        """See `ports`."""
+        """Subscribe to the store's broadcasts, and send each through `pass_on` to `receive`."""
         await self._bus.listen(partial(self.pass_on, receive), members=members)
 
     def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
-        """Handle a message, and perhaps pass it to its receiver."""
+        """Handle one broadcast; a subclass decides whether to pass it to `receive`."""
         raise NotImplementedError
 
 
 class NotedBus(BusFilter):
-    """Pub/sub that records times."""
+    """A wrapper for a node's subscription to broadcasts that records when they arrive."""
 
     def __init__(self, bus: Bus, notes: NodeTimes) -> None:
         super().__init__(bus)
         self._notes = notes
 
     def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
-        """See `BusFilter`."""
+        """Record when a broadcast about the cluster or a member arrived, and pass it on."""
         if isinstance(message, RecordChanged):
             record = message.record
             self._notes.mark(record.acting, "settled" if record.is_settled else "received")
@@ -142,14 +142,14 @@ class NotedBus(BusFilter):
 
 
 class NotedDisk:
-    """A disk that records times."""
+    """A wrapper for a node's disk that records when each acting version was saved."""
 
     def __init__(self, disk: Disk, notes: NodeTimes) -> None:
         self._disk, self._notes = disk, notes
         self.load = disk.load
 
     def save(self, state: PersistedState) -> None:
-        """See `ports`."""
+        """Save the node's state, and record the time for the acting version in it."""
         self._disk.save(state)
         if state.record is not None:
             self._notes.mark(state.record.acting, "persisted")
@@ -162,7 +162,10 @@ NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of th
 async def noted(
     settings: Settings, *, read: ReadBroadcast | None = None
 ) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open the ports of a node, and record times in `NOTES`; `read` replaces `RedisBus.read`."""
+    """Open a node's store, broadcast and disk connections, wrapped to record times in `NOTES`.
+
+    `read` replaces `RedisBus.read`, the function that decodes broadcasts.
+    """
     async with open_ports(settings) as (ports, links):
         notes = NOTES[settings.name]
         if read is not None and isinstance(ports.bus, RedisBus):
@@ -176,11 +179,11 @@ async def noted(
 
 
 class NodeWorker:
-    """Operations of the process.
+    """Runs many nodes in one process of a load test; the parent process calls its methods.
 
     Attributes:
-        connect: opens the ports of each node.
-        nodes: by name.
+        connect: Opens the connections of each node.
+        nodes: The nodes of this process, by name.
     """
 
     connect: Connect = staticmethod(noted)
@@ -198,7 +201,11 @@ class NodeWorker:
         at_once: bool,
         **settings: Any,
     ) -> int:
-        """Make and start nodes, together or in groups."""
+        """Create and start the named nodes, and return the id of this process.
+
+        Only `whole` nodes gossip and serve HTTP. Unless `at_once` is set, each group of nodes is
+        admitted before the next one starts.
+        """
         if not whole:
             settings |= {"gossip": "", "listen": ""}
         for name in names:
@@ -213,7 +220,7 @@ class NodeWorker:
             )
             node.on_acting(partial(_called, NOTES[name]))
             self.nodes[name] = node
-        gc.disable()  # it would scan the objects of all nodes, which no agent has
+        gc.disable()  # it would scan the objects of all nodes, a cost that no real agent has
         try:
             portion = len(names) if at_once else _PORTION
             for at in range(0, len(names), portion):
@@ -227,7 +234,7 @@ class NodeWorker:
         return os.getpid()
 
     def make_node(self, settings: Settings) -> Node:
-        """Make a node that records times."""
+        """Create a node whose connections record the times of events."""
         return Node(settings, connect=self.connect)
 
     async def _begin(self, node: Node, whole: bool) -> None:
@@ -245,7 +252,7 @@ class NodeWorker:
         """Raise the error of a node that cannot continue.
 
         Raises:
-            PeerUpgradeError: for example, the store refuses its requests.
+            PeerUpgradeError: A node has failed, for example because the store refuses its requests.
         """
         for node in self.nodes.values():
             await _check(node)
@@ -259,14 +266,16 @@ class NodeWorker:
         """Check whether all nodes know that an upgrade is complete."""
         records = [node.status().record for node in self.nodes.values()]
         return all(
-            one is not None and str(one.data) == version and one.upgrade is None for one in records
+            record is not None and str(record.data) == version and record.upgrade is None
+            for record in records
         )
 
     async def install(self, names: list[str], version: str, quiet_s: float = 0.0) -> float:
-        """Install a version on nodes, in groups; return the time of the last group.
+        """Install a version on nodes in groups; return the monotonic time of the last group.
 
         Without groups, many nodes on one machine would delay each other until the store seems dead.
-        It returns after `quiet_s`, because the caller would take a processor from the raise.
+        The method returns only after `quiet_s`, because its caller would take processor time from
+        the switch that is being measured.
         """
         for at in range(0, len(names), _PORTION):
             some = names[at : at + _PORTION]
@@ -281,21 +290,21 @@ class NodeWorker:
         return began_s
 
     async def marks(self, version: str) -> dict[str, dict[str, float]]:
-        """Return the marks of each node for a version."""
+        """Return each node's event times for the switch to a version, by node and event name."""
         return {name: NOTES[name].marks[version] for name in self.nodes}
 
     async def forget(self) -> int:
-        """Delete all marks."""
+        """Delete the event times that this process has recorded for all versions."""
         for notes in NOTES.values():
             notes.marks.clear()
         return 0
 
     async def masters(self) -> dict[str, float]:
-        """Return when each node last became master; 0: never."""
+        """Return the monotonic time at which each node last became master, or 0 if never."""
         return {name: NOTES[name].claimed_s for name in self.nodes}
 
     async def admitted(self) -> list[float]:
-        """Return when each node was last admitted; 0: not yet."""
+        """Return the monotonic time at which each node was last admitted, or 0 if not yet."""
         return [NOTES[name].admitted_s for name in self.nodes]
 
     async def calls(self) -> dict[str, int]:
@@ -309,18 +318,18 @@ class NodeWorker:
     # --- the limit --------------------------------------------------------------------------------
 
     async def start_bare(self, store: str, cluster: str, nodes: int, count: int, home: str) -> int:
-        """Start bare nodes, `count` of all `nodes`; see `two_phase`."""
+        """Start `count` minimal comparison nodes in this process, of `nodes` in all processes."""
         self._bare = BareNodes(store, cluster, nodes)
         await self._bare.start(count, Path(home))
         gc.freeze()  # otherwise the nodes would be slower beside them
         return count
 
     async def raise_bare(self) -> float:
-        """Coordinate a raise of all bare nodes; return when it began."""
+        """Lead all minimal comparison nodes through one switch; return its monotonic start time."""
         return await self._bare.raise_all()
 
     async def switched_bare(self) -> list[float]:
-        """Return when each bare node last switched."""
+        """Return the monotonic time at which each minimal comparison node last switched."""
         return self._bare.switched_s()
 
 
@@ -344,7 +353,7 @@ def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:
 
 
 def run_nodes(make: type[NodeWorker]) -> None:
-    """Run the process with as many connections as the system allows."""
+    """Be a load test's worker process, with as many connections as the system allows."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     logging.getLogger("peerupgrade").setLevel(logging.ERROR)  # a thousand nodes log the same
