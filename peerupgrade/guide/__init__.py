@@ -20,27 +20,27 @@ _LISTED = re.compile(r"^## (?P<group>.*)|^- \[[^]]+\]\((?P<topic>[\w-]+)\.md\)",
 
 
 def contents() -> dict[str, list[str]]:
-    """Return the names of the pages by group. The page `index` is the only list of them."""
+    """Return the names of the guide's pages by group, as its page `index` lists them."""
     groups: dict[str, list[str]] = {}
-    for found in _LISTED.finditer(page("index")):
-        if found["group"]:
-            pages = groups[found["group"]] = []
+    for match in _LISTED.finditer(page("index")):
+        if match["group"]:
+            pages = groups[match["group"]] = []
         else:
-            pages.append(found["topic"])
+            pages.append(match["topic"])
     return groups
 
 
 def topics() -> tuple[str, ...]:
-    """Return the names of all pages."""
+    """Return the names of all pages of the guide, sorted."""
     names = (file.name for file in _PAGES.iterdir())
     return tuple(sorted(name.removesuffix(".md") for name in names if name.endswith(".md")))
 
 
 def page(topic: str) -> str:
-    """Return a page as Markdown.
+    """Return a page of the guide as Markdown.
 
     Raises:
-        NotFoundError: there is no such page.
+        NotFoundError: There is no such page.
     """
     if topic not in topics():
         close = get_close_matches(topic, topics(), n=1)
@@ -50,26 +50,28 @@ def page(topic: str) -> str:
 
 
 def section(topic: str, heading: str) -> str:
-    """Return a part of a page, by the name by which links reach its heading.
+    """Return one section of a guide page as Markdown; `heading` is its link anchor.
 
     Raises:
-        NotFoundError: there is no such page or heading.
+        NotFoundError: There is no such page or heading.
     """
     headings = list(_HEADING.finditer(text := page(topic)))
-    for number, found in enumerate(headings):
-        if heading_id(found["text"]) == heading:
+    for number, match in enumerate(headings):
+        if heading_id(match["text"]) == heading:
             following = headings[number + 1 :]
-            ends = (one.start() for one in following if len(one["level"]) <= len(found["level"]))
-            return text[found.start() : next(ends, None)].rstrip()
+            ends = (
+                later.start() for later in following if len(later["level"]) <= len(match["level"])
+            )
+            return text[match.start() : next(ends, None)].rstrip()
     raise NotFoundError(f"the page {topic} has no section {heading!r}")
 
 
 def heading_id(text: str) -> str:
-    """Return the name by which links reach a heading, as code hosts make it."""
+    """Return the link anchor of a Markdown heading, as code hosts such as GitHub make it."""
     kept = "".join(char for char in text.lower() if char.isalnum() or char in " -_")
     return kept.strip().replace(" ", "-")
 
 
 def resource(name: str) -> bytes:
-    """Return a picture or the style sheet."""
+    """Return the contents of one of the guide's pictures, or of its style sheet."""
     return (_PAGES / name).read_bytes()

@@ -41,14 +41,14 @@ _DOCUMENT = """<!DOCTYPE html>
 
 @cache
 def html_page(topic: str, directory: str = "") -> str:
-    """Render a page.
+    """Render a page of the guide as a self-contained HTML document.
 
     Args:
-        topic: name of the page.
-        directory: where the browser finds the other pages, relative to this one.
+        topic: The name of the page.
+        directory: The URL prefix of the other pages, relative to this one.
 
     Raises:
-        NotFoundError: there is no such page.
+        NotFoundError: There is no such page.
     """
     from markdown_it import MarkdownIt
 
@@ -80,7 +80,7 @@ def make_document(title: str, body: str, directory: str, *, menu: str = "") -> s
 
 
 def _menu(topic: str, tokens: list[Token], directory: str) -> str:
-    """List all pages by group, and the sections of the page `topic` below its name."""
+    """Return the guide's HTML menu: all pages by group, and the current page's sections."""
     sections = "".join(
         f'<li><a href="#{opening.attrs["id"]}">{escape(content.content.replace("`", ""))}</a></li>'
         for opening, content in pairwise(tokens)
@@ -134,7 +134,7 @@ def _inline(tokens: Iterable[Token]) -> Iterator[Token]:
 
 
 def _address(link: str, directory: str) -> str:
-    """Convert the link to another file of the guide; others remain."""
+    """Convert a link to a guide's Markdown file into its URL; return other links unchanged."""
     name, hash_, heading = link.partition("#")
     if "://" in link or not name.endswith(".md"):
         return link

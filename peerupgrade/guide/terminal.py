@@ -35,7 +35,7 @@ class _Page(Markdown):
 
 
 class _Pager(Pager):
-    """The user's pager, which gets only characters that the terminal has."""
+    """Shows text in the user's pager, reduced to ASCII if the terminal lacks Unicode."""
 
     def __init__(self, encoding: str) -> None:
         self._encoding = encoding
@@ -57,7 +57,7 @@ def show(text: str) -> None:
 
 
 def _with_topic(link: re.Match[str]) -> str:
-    """Name the page that a link leads to; a pager cannot follow it."""
+    """Append the target page's name to a Markdown link, because a pager cannot follow links."""
     if link["text"].lower() == link["topic"]:
         return link[0]
     return f"{link[0]} (guide {link['topic']})"

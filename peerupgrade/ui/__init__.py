@@ -15,5 +15,5 @@ CONTENT_SECURITY_POLICY = (
 
 
 def asset(name: str) -> str:
-    """Return one of the files of the page."""
+    """Return the text of one of the live page's files, such as `app.js`."""
     return (resources.files(__name__) / name).read_text("utf-8")
