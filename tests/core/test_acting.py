@@ -317,3 +317,14 @@ def test_no_raise_while_a_program_is_unhealthy():
     assert decide(snapshot(record(upgrade=UPGRADE), member("a", "2.0", health=started))) is None
     probed = replace(dead, required=False)
     assert decide(snapshot(record(upgrade=UPGRADE), member("a", "2.0", health=probed))) is not None
+
+
+@pytest.mark.parametrize(
+    ("installed", "action"), [("2.0", "start b again"), ("1.0", "start b with 2.0 or newer")]
+)
+def test_a_stopped_member_is_not_to_be_started_with_a_release_that_would_be_refused(
+    installed, action
+):
+    stopped = member("b", installed, membership=MembershipState.AWAY)
+    blockers = all_blockers(snapshot(record("2.0"), member("a", "2.0"), stopped), 1_000_000)
+    assert [blocker.action for blocker in blockers if blocker.code == "away"] == [action]

@@ -181,8 +181,8 @@ def _match(running: list[Running], target: AskedNode) -> Running:
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
-            hint="start one with peerupgrade node, or give --server, PEERUPGRADE_SERVER or --store."
-            f" {_SESSION_HINT}",
+            hint="start your program or `peerupgrade node`, or give --server, PEERUPGRADE_SERVER or"
+            f" --store. {_SESSION_HINT}",
         )
     matching = [
         node

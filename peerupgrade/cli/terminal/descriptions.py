@@ -60,7 +60,7 @@ def hold_text(hold: Hold, now_ms: int | None) -> str:
 
 def progress_text(one: CollectionProgress) -> str:
     """Describe how far the records of one collection are converted to their new format."""
-    phrases = [f"{plain(one.records)} records"]
+    phrases = ["1 record" if one.records == 1 else f"{plain(one.records)} records"]
     if one.to_convert or one.parked:
         phrases.append(f"{progress_bar(one.progress)} in format {plain(one.format)}")
     else:

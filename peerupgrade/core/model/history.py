@@ -54,5 +54,7 @@ def kind_of(stored: str) -> HistoryKind | None:
 
 def change_text(kind: str, before: str | None, after: str | None, inputs: str) -> str:
     """Describe a history entry by its kind, any change of the acting version, and its reasons."""
-    raised = "" if (before or None) == (after or None) else f" {before or '-'} -> {after or '-'}"
+    raised = ""
+    if (before or None) != (after or None):
+        raised = f" {before} -> {after or '-'}" if before else f" at {after}"
     return f"{kind}{raised} ({inputs})" if inputs else f"{kind}{raised}"

@@ -405,7 +405,7 @@ def _after_raise(
         # mutant: R18
         if not knowledge.durable or (snapshot.collections and not knowledge.data_durable):
             # R18: the data version counts for admission, so the replicas need all data first.
-            why = "no older record is left; the replicas confirm it first"
+            why = "no record in an older format is left"
             return Decision(
                 DecisionKind.AUDITED, record, why, proves_data=True, needs_partitions=True
             )

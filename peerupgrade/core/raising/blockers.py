@@ -232,7 +232,7 @@ def _member_blockers(member: Member, record: FormedRecord, target: Version | Non
     blockers = []
     # A member that is away may return with an older release, which a raise would lock out.
     if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
-        blockers.append(members.away(member))
+        blockers.append(members.away(member, record.acting))
     elif must_acknowledge(record, member):
         blockers.append(members.unresponsive(record, member))
     if target is not None and _needs_newer(member, record, target):

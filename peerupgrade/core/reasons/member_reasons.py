@@ -102,10 +102,14 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
 
 
 @reason("Start it again.", Trait.MEMBER | Trait.PASSING)
-def away(member: Member) -> Blocker:
+def away(member: Member, acting: Version | None = None) -> Blocker:
     """A member has reported that it does not serve (R19, R26)."""
     predicate = "is away: it is a member that does not serve"
-    return _missing(away.code, member.id, member.changed_at_ms, predicate)
+    if acting is None or member.installed >= acting:
+        return _missing(away.code, member.id, member.changed_at_ms, predicate)
+    evidence = f"{member.id} {predicate}, and its release {member.installed} can no longer join"
+    remedy = f"start {member.id} with {acting} or newer"
+    return Blocker(away.code, member.id, member.changed_at_ms, evidence, remedy, may_be_gone=True)
 
 
 @reason(
