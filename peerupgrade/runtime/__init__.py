@@ -1,1 +1,1 @@
-"""A node in asyncio: runs the core, connects it, and calls the application."""
+"""Runs a node in asyncio: connects the core's rules to servers, the disk and the application."""

@@ -18,7 +18,10 @@ _TEXTS = ("error", "note", "how")
 
 
 def without_secrets(event: Input) -> Input:
-    """Mask the secrets in an input; whatever the core stores or reports passes here first."""
+    """Return an input for the core with the secrets in its error texts and notes masked.
+
+    Every input passes through here, so the core never stores or reports a secret.
+    """
     if isinstance(event, StoreReplied):
         reply = event.reply
         if isinstance(reply, Failed):
@@ -27,8 +30,8 @@ def without_secrets(event: Input) -> Input:
     names = _texts_of(type(event))
     if not names:
         return event
-    found: dict[str, Any] = {name: masked(getattr(event, name)) for name in names}
-    return replace(event, **found)
+    cleaned: dict[str, Any] = {name: masked(getattr(event, name)) for name in names}
+    return replace(event, **cleaned)
 
 
 @cache
@@ -37,7 +40,7 @@ def _texts_of(kind: type[Input]) -> tuple[str, ...]:
 
 
 class _LogFilter(logging.Filter):
-    """Masks secrets, and makes each record one line, apart from its traceback."""
+    """A log filter that masks secrets and keeps each message on one line, except for tracebacks."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         record.msg, record.args = escape_control_characters(masked(record.getMessage())), None
@@ -48,5 +51,6 @@ class _LogFilter(logging.Filter):
 
 
 LOG_FILTER = _LogFilter()
-# On the logger, because programs that embed a node have their own handlers.
+# The filter is on the logger instead of a handler, because programs that embed a node have their
+# own handlers.
 logging.getLogger("peerupgrade").addFilter(LOG_FILTER)

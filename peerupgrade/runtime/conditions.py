@@ -1,4 +1,4 @@
-"""Waits for states of a running node."""
+"""Lets callers wait until a running node reaches a state, such as being admitted to its cluster."""
 
 from __future__ import annotations
 
@@ -26,15 +26,16 @@ from peerupgrade.runtime.waiters import Waiters, finishes_within
 
 _log = logging.getLogger("peerupgrade")
 
-_PEERS_S = 1.0  # for an answer by gossip
-_SWITCH_S, _VERIFY_S = 1.0, 10.0  # that a write waits before each attempt
+_PEERS_S = 1.0  # how long to wait for other nodes to tell the acting version by gossip
+# How long a write waits for the node to switch versions, and for the store to be verified.
+_SWITCH_S, _VERIFY_S = 1.0, 10.0
 
 
 class NodeConditions:
-    """Waits for a state, or raises the error that ended the node before.
+    """Waits until a node reaches some state, and raises the node's error if it ends first.
 
     Attributes:
-        is_stopping: the node is being stopped, so its end is not an error.
+        is_stopping: Whether the node is being stopped on purpose, so that its end is not an error.
     """
 
     def __init__(
@@ -49,16 +50,17 @@ class NodeConditions:
         self._notice = WaitNotice(core, cluster)
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
-        """Wait until the node operates, or its program may serve unconfirmed.
+        """Wait until the cluster has admitted the node, or its program may serve without that.
 
         Args:
-            timeout_s: limit for the first response of the store, and for its verification if that
-                needs an operator; None: no limit.
-            patient: keep waiting while the installed version is older than the acting version.
+            timeout_s: The limit for the store's first response, and for its verification if that
+                needs an operator. None means no limit.
+            patient: Whether to keep waiting while the installed version is older than the acting
+                version.
 
         Raises:
-            RefusedError: the cluster does not admit the node.
-            UnavailableError: the store did not respond in time.
+            RefusedError: The cluster does not admit the node.
+            UnavailableError: The store did not respond in time.
         """
         config = self._core.membership.config
         try:
@@ -75,7 +77,11 @@ class NodeConditions:
             raise late_rollback(error, snapshot, config, self._cluster) from None
 
     async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
-        """Wait for the admission of an ephemeral node only while its store is likely to give it."""
+        """Wait for the admission of an ephemeral node (one in a short-lived container).
+
+        Such a node prefers to stay available, so the wait ends early if the store is down or
+        remains unverified, and the program then serves without the store's confirmation.
+        """
         membership = self._core.membership
 
         def is_available() -> bool:
@@ -125,7 +131,10 @@ class NodeConditions:
         return self._core.membership.view is not None or self._may_serve()
 
     def log_trouble(self) -> None:
-        """Log once why a program serves unconfirmed or may not serve, or why its node waits."""
+        """Log why the program serves without its store, may not serve, or is still waiting.
+
+        The same reason is logged only once.
+        """
         membership, trouble = self._core.membership, ""
         config = membership.config
         if membership.operating is None and config.joins and config.has_own_program:
@@ -168,13 +177,16 @@ class NodeConditions:
 
     @property
     def may_be_returning(self) -> bool:
-        """True if `wait_returned` has something to do; any thread can ask."""
+        """True if the node's lease has just expired and the store may admit the node again.
+
+        A caller should then await `wait_returned`. Any thread can read this property.
+        """
         membership, now_s = self._core.membership, self._ports.clock.now_s()
         is_unnoticed = membership.registered and membership.lease.has_lapsed(now_s)
         return is_unnoticed or is_returning(membership, now_s)
 
     async def wait_returned(self) -> None:
-        """Wait for the moment that the node needs to be admitted again after its lease."""
+        """Wait briefly for the store to readmit a node whose membership lease has expired."""
         membership, now_s = self._core.membership, self._ports.clock.now_s
         # In a process that was frozen, a request can be handled before the timer of the lease.
         self._driver.feed(TimerFired(Timer.LEASE, -1))
@@ -182,13 +194,17 @@ class NodeConditions:
         await finishes_within(returned, membership.lease.returns_until_s - now_s())
 
     def _is_below_acting(self) -> bool:
-        """Whether the store knows the node as a member with too old a version (R31)."""
+        """True if the node is a member, but its release is too old to let it serve (R31)."""
         membership = self._core.membership
         is_standby = membership.state is NodeState.STANDBY
         return is_standby and membership.rule == Rule.INSTALLED_BELOW_ACTING
 
     async def wait_writable(self, refused: Origin | None, reason: str) -> bool:
-        """Wait briefly until the node may write under another origin; see `Access.catch_up`."""
+        """Wait briefly until the node can write shared data again; return whether to retry.
+
+        `refused` is the membership and acting version under which the store has refused a write,
+        and `reason` is the store's reason. `refused` is None if no write was sent yet.
+        """
         membership = self._core.membership
         if self.may_be_returning:
             await self.wait_returned()
@@ -214,7 +230,7 @@ class NodeConditions:
         If that takes a while, the log says so once, with `goal` as the condition in words.
 
         Raises:
-            TimeoutError: it took longer.
+            TimeoutError: The condition was not met within `timeout_s`.
         """
 
         def holds() -> bool:
@@ -240,9 +256,9 @@ class NodeConditions:
             raise error
 
     async def _error_before(self, reached: Callable[[], bool]) -> BaseException | None:
-        """Wait for a condition; return the error that ended the node first, if one did.
+        """Wait for a condition and return None, or return the error that ends the node first.
 
-        The error is recorded at that moment: a stop that follows would hide it.
+        The error is captured at that moment, because a stop that follows would hide it.
         """
         error: BaseException | None = None
 
@@ -257,7 +273,7 @@ class NodeConditions:
         return error
 
     def _error(self) -> BaseException | None:
-        """Why the node cannot continue by itself; None if it can."""
+        """Return the error that keeps the node from continuing, or None if there is none."""
         if self._driver.failure is not None:
             return self._driver.failure
         membership = self._core.membership

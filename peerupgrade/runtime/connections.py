@@ -1,4 +1,4 @@
-"""Opens what a node needs: store, lock servers, state directory and gossip."""
+"""Opens everything that a node needs: store, lock servers, state directory and gossip sockets."""
 
 from __future__ import annotations
 
@@ -41,12 +41,16 @@ _STORE_TIMEOUT_S = 1.0
 _ANY_STORE = "redis://localhost"
 _SHARED_STORE = ".store"  # names of nodes never start with a dot
 
-# Opens the ports of a node and the links behind them, as `open_ports` does.
+# A function like `open_ports`. It opens a node's ports (its interfaces to the outside), and also
+# yields the links to the Redis servers behind them.
 Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[tuple[Ports, Sequence[RedisLink]]]]
 
 
 def state_directory(settings: Settings) -> Path:
-    """Directory for the persisted state of a node; that of an ephemeral one does not exist."""
+    """Return the directory in which a node saves its state.
+
+    An ephemeral node saves nothing, so it gets a path that does not exist.
+    """
     if settings.ephemeral:
         return Path("/nonexistent")
     if settings.state_dir:
@@ -55,7 +59,7 @@ def state_directory(settings: Settings) -> Path:
 
 
 def cluster_directory(cluster: str) -> Path:
-    """Directory for all nodes of the cluster that this user runs on this machine."""
+    """Return the directory with the state of this user's nodes of a cluster on this machine."""
     try:
         base = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
     except RuntimeError as error:  # in containers, the user may be just a number
@@ -66,7 +70,7 @@ def cluster_directory(cluster: str) -> Path:
 
 
 def _embedded_directory(settings: Settings) -> Path:
-    """Directory of the server that a node without a store uses."""
+    """Return the data directory of the server that a node starts if no store is given."""
     if settings.state_dir:
         return Path(settings.state_dir).absolute() / "store"
     own = own_store(state_directory(settings))
@@ -74,13 +78,13 @@ def _embedded_directory(settings: Settings) -> Path:
 
 
 def place_of(store: str) -> str:
-    """Return where a store is, without its credentials.
+    """Return the location of a store as a text without credentials.
 
     Args:
-        store: its URL, or the directory of an embedded one.
+        store: The URL of the store, or the directory of a server that nodes start themselves.
 
     Raises:
-        ConfigError: the URL cannot be read.
+        ConfigError: The URL cannot be read.
     """
     if "://" not in store:
         return store
@@ -92,9 +96,9 @@ def _store_place(settings: Settings) -> str:
 
 
 def _is_new_cluster(settings: Settings) -> bool:
-    """True if no node can have persisted state of the cluster.
+    """Return True if it is certain that no node has ever saved state for this cluster.
 
-    Only the nodes of an embedded store are known: all are in one directory.
+    That can be known only with an embedded store, whose nodes are all in one directory.
     """
     if settings.store:
         return False
@@ -104,7 +108,11 @@ def _is_new_cluster(settings: Settings) -> bool:
 
 
 def hold_embedded_store(settings: Settings) -> int:
-    """Return a file descriptor that keeps the shared store running; -1: the node has another."""
+    """Keep the server that the nodes of this machine share running, even without a node.
+
+    Return a file descriptor, which keeps the server running while it is open. Return -1 if the node
+    uses another store.
+    """
     directory = _embedded_directory(settings)
     shares = not settings.store and directory.name == _SHARED_STORE
     if not shares:
@@ -139,7 +147,7 @@ def _is_embedded_store_intact(settings: Settings) -> bool:
 
 
 def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]:
-    """Make one link per lock server; the first is the store."""
+    """Make a link to the store, followed by a link to each further lock server."""
     slot_key = Keys(settings.cluster).record
     lock_s = lock_timeout_s(settings.lock_ttl_s)
     locks = [(parse_store_url(url), lock_s) for url in settings.lock_servers]
@@ -150,14 +158,18 @@ def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]
 
 
 async def check_connections(settings: Settings, held: Collection[str]) -> None:
-    """Build what `open_ports` and `serve` need, and close it again; the store may be down.
+    """Check that a node could start with these settings, without starting it.
+
+    The check opens the node's sockets and closes them again. The store may be down.
 
     Args:
-        settings: settings of the node.
-        held: addresses that an agent of this node listens on; another one may take them over.
+        settings: The settings to check.
+        held: The addresses on which a running agent of this node listens. They do not count as
+            taken, because its successor may take them over.
 
     Raises:
-        ConfigError: a node could not start with these settings.
+        ConfigError: A node could not start with these settings.
+        DiskError: The state directory cannot be written.
     """
     _check_has_store(settings)
     if not settings.ephemeral:
@@ -178,7 +190,7 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
 
 
 def _check_has_store(settings: Settings) -> None:
-    """Refuse what would silently give each container a cluster of its own."""
+    """Refuse an ephemeral node without a store, since each container would be its own cluster."""
     if settings.ephemeral and not settings.observer and not settings.store:
         raise ConfigError(
             "the node is ephemeral, but no store is given",
@@ -201,12 +213,12 @@ def _check_directory(directory: Path) -> None:
 
 
 async def check_store(settings: Settings) -> None:
-    """Check that the store would accept the node; one that is only down is no error.
+    """Check that the configured store would accept the node. A store may simply be down.
 
     Raises:
-        ConfigError: it rejects the credentials, or cannot be used.
-        RefusedError: the cluster of the node is in another store.
-        UnavailableError: the node is to move to a store that does not answer.
+        ConfigError: The store rejects the credentials, or cannot be used.
+        RefusedError: The cluster of the node is in another store.
+        UnavailableError: The node is to move to a store that does not answer.
     """
     known, place = read_state(state_directory(settings)), _store_place(settings)
     moves = known.store not in ("", place, place_of(settings.moved_from))
@@ -235,23 +247,23 @@ async def check_store(settings: Settings) -> None:
 async def open_ports(
     settings: Settings, read_store: Callable[[], str] | None = None
 ) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open the ports of a node, and close them at the end.
+    """Open a node's ports (store, lock servers, pub/sub, disk, gossip), and close them on exit.
 
     Without a store in the settings, all nodes of the cluster that this user runs on this machine
     share a server, which ends after the last of them. A node with its own state directory has its
     own server.
 
     Args:
-        settings: of the node.
-        read_store: reads the URL of the store again, in case its password has changed.
+        settings: The node's settings.
+        read_store: A function that reads the store's URL again, in case its password has changed.
 
     Yields:
         The ports, and the links to the lock servers that are behind them.
 
     Raises:
-        ConfigError: the state directory is in use, or no server can be started.
-        RefusedError: no store is given, but the cluster of the node has one.
-        DataError: the persisted state cannot be read.
+        ConfigError: The state directory is in use, or no server can be started.
+        RefusedError: No store is given, but the cluster of the node has one.
+        DataError: The persisted state cannot be read.
     """
     async with AsyncExitStack() as stack:
         is_new_cluster = _is_new_cluster(settings)

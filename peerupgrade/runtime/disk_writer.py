@@ -1,7 +1,8 @@
-"""Disk writes in threads of their own.
+"""Saves the state of nodes in background threads.
 
-A raise waits until every node has persisted it. One thread for each file system serves all nodes of
-a process, so these writes neither block the event loop nor wait for another disk that hangs.
+The acting version rises only as fast as every node saves the new version. One thread for each file
+system serves all nodes of a process, so these writes neither block the event loop nor wait for
+another disk that hangs.
 """
 
 from __future__ import annotations
@@ -24,18 +25,19 @@ class Writer(Protocol):
     """Runs the disk writes of nodes."""
 
     def submit(self, write: Write, report: Report) -> None:
-        """Queue a write, and return; later, call `report` in this event loop.
+        """Queue a disk write and return at once.
 
-        Its argument is the error, or None.
+        Afterwards `report` is called in this event loop, with the write's exception or None.
         """
         ...
 
 
 class DiskWriter:
-    """Runs writes one after the other, in a thread that starts with the first one.
+    """Runs disk writes one after the other, in a thread that starts with the first write.
 
     A hand-over between threads takes longer than a write. So everything that is submitted during
-    one iteration of an event loop is handed over together, and reported after the last of it.
+    one iteration of an event loop is handed over together, and reported when the last of those
+    writes has ended.
     """
 
     def __init__(self) -> None:
@@ -44,7 +46,7 @@ class DiskWriter:
         self._thread: threading.Thread | None = None
 
     def submit(self, write: Write, report: Report) -> None:
-        """See `Writer`."""
+        """Queue a write for the thread, and later call `report` with its exception or None."""
         loop = asyncio.get_running_loop()
         if loop not in self._submitted:
             self._submitted[loop] = []
@@ -67,10 +69,10 @@ class DiskWriter:
 
 
 class DirectWriter:
-    """`Writer` for files in memory: it writes at once, because that is quicker than a hand-over."""
+    """A `Writer` without a thread, for state in memory, where writing at once is quicker."""
 
     def submit(self, write: Write, report: Report) -> None:
-        """See `Writer`."""
+        """Write at once, and schedule a call of `report` with the exception or None."""
         asyncio.get_running_loop().call_soon(report, _error_of(write))
 
 

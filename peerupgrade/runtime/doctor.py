@@ -1,4 +1,4 @@
-"""Checks what a node depends on: servers, keys and clocks."""
+"""The checks of `peerupgrade doctor`, which examine the servers, keys and clocks of a node."""
 
 from __future__ import annotations
 
@@ -29,20 +29,17 @@ from peerupgrade.runtime.receivers import read_refusals
 from peerupgrade.wording.sentences import counted
 
 _SKEW_S_MAX = 5.0
-_PARTITIONS_ASKED = 64  # evenly spaced, so that every primary has one of them
+_PARTITIONS_ASKED = 64  # an evenly spaced sample, so that it includes every primary
 _PROBE_MS = 10_000  # the key expires even if this process dies
 
 
 async def examine(
     links: Sequence[RedisLink], store: Store, cluster: str, partitions: int
 ) -> list[Finding]:
-    """Check each server and the cluster record.
+    """Check each server and the cluster's stored state, and return the findings for operators.
 
-    Args:
-        links: one for each lock server; the first is the store.
-        store: the shared storage area.
-        cluster: name of the cluster.
-        partitions: number that this node would give a new cluster.
+    `links` has one link for each lock server, beginning with the store. `partitions` is the number
+    of data partitions that this node would give a new cluster.
     """
     keys = Keys(cluster)
     findings = await _check_server("store", links[0], keys)
@@ -63,7 +60,10 @@ async def examine(
 
 
 async def _check_connections(link: RedisLink, members: int) -> list[Finding]:
-    """Warn about a limit that suffices only at rest, when a member has one connection."""
+    """Warn if the store's connection limit is too low for an upgrade.
+
+    An idle member has one connection, but during an upgrade it needs two.
+    """
     try:
         with redis_errors(link.url, "examine it"):
             async with aclosing(await link.connect()) as line:
@@ -81,7 +81,7 @@ async def _check_connections(link: RedisLink, members: int) -> list[Finding]:
 
 
 async def _check_notifications(store: Store) -> list[Finding]:
-    """Warn about receivers that accept no notifications, so nobody learns of anything."""
+    """Warn about notifications that could not be delivered, because operators would miss them."""
     failed = await read_refusals(store)
     if not failed:
         return []
@@ -91,7 +91,7 @@ async def _check_notifications(store: Store) -> list[Finding]:
 
 
 async def _check_commands(store: Store, snapshot: Snapshot) -> list[Finding]:
-    """Warn about commands that cannot run, before an upgrade needs them."""
+    """Warn about configured commands of agents that cannot run, before an upgrade needs them."""
     failing = await read_failing_commands(store)
     return [
         Finding("warning", name, error.message, error.hint)
@@ -125,31 +125,31 @@ async def _check_keys(subject: str, client: Redis, keys: Keys) -> list[Finding]:
     """Find keys of this cluster that another program has written."""
     findings = []
     for key, kind in keys.kinds.items():
-        found = str(await client.type(key))
-        if found not in (kind, "none"):
-            text = f"the key {key} has type {found}, not {kind}: another program wrote it"
+        stored_type = str(await client.type(key))
+        if stored_type not in (kind, "none"):
+            text = f"the key {key} has type {stored_type}, not {kind}: another program wrote it"
             hint = f"remove it (DEL '{key}'), or use another cluster name or database"
             findings.append(Finding("error", subject, text, hint))
     return findings
 
 
 async def _check_write(subject: str, client: Redis, keys: Keys) -> list[Finding]:
-    """Write a key, read it back, and remove it."""
+    """Test that a server accepts writes: write a key, read it back, and remove it."""
     value = secrets.token_hex(8)
     key = f"{keys.probe}:{value}"  # another check may run at the same time
     await client.set(key, value, px=_PROBE_MS)
-    found = await client.get(key)
+    read_back = await client.get(key)
     await client.delete(key)
-    if found == value:
+    if read_back == value:
         return []
-    text = f"a key that was just written reads {found!r}"
+    text = f"a key that was just written reads {read_back!r}"
     return [Finding("error", subject, text, "check whether a proxy answers or keys are evicted")]
 
 
 async def _check_other_primaries(
     link: RedisLink, cluster: str, record: ClusterRecord | None
 ) -> list[Finding]:
-    """Check the servers that have only partitions of the shared data."""
+    """Check the other servers of a Redis Cluster, which hold only partitions of the shared data."""
     if record is None or record.data_layout.is_own_store or link.url.kind != "cluster":
         return []
     findings: list[Finding] = []
@@ -159,11 +159,15 @@ async def _check_other_primaries(
             known = {await link.find_primary()}
             for partition in range(0, len(names), -(-len(names) // _PARTITIONS_ASKED)):
                 keys = Keys(names[partition])
-                one = RedisLink(link.access, timeout_s=link.timeout_s, slot_key=keys.record)
-                address = await one.find_primary()
+                partition_link = RedisLink(
+                    link.access, timeout_s=link.timeout_s, slot_key=keys.record
+                )
+                address = await partition_link.find_primary()
                 if address is not None and address not in known:
                     known.add(address)
-                    findings += await _check_server(f"store at {host_port(address)}", one, keys)
+                    findings += await _check_server(
+                        f"store at {host_port(address)}", partition_link, keys
+                    )
     except PeerUpgradeError as error:
         findings.append(Finding("error", "store", error.message, error.hint))
     return findings
@@ -185,12 +189,12 @@ def _check_record(snapshot: Snapshot, partitions: int) -> list[Finding]:
 
 
 def _check_releases(snapshot: Snapshot) -> list[Finding]:
-    """Name the releases of peerupgrade, and which one holds back the protocol."""
+    """Report which releases of peerupgrade the members run, and warn if they differ."""
     members, record = snapshot.members.values(), snapshot.record
     if record is None or not members:
         return []
-    found, differ = releases_text(members)
-    text = f"{found}; they speak protocol level {record.level}"
+    releases, differ = releases_text(members)
+    text = f"{releases}; they speak protocol level {record.level}"
     if not differ:
         return [Finding("ok", "peerupgrade", text)]
     held = [member.id for member in members if member.highest_level <= record.level]
@@ -201,7 +205,10 @@ def _check_releases(snapshot: Snapshot) -> list[Finding]:
 
 
 def _check_partitions(snapshot: Snapshot, partitions: int) -> list[Finding]:
-    """Warn if a new cluster would divide the shared data differently, for example after a loss."""
+    """Warn if the setting `partitions` differs from the cluster's actual number of partitions.
+
+    A cluster that is created again, for example after a loss, would divide its data differently.
+    """
     record = snapshot.record
     if record is None or record.partitions == partitions:
         return []

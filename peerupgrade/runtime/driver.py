@@ -1,7 +1,9 @@
-"""Performs the effects of the core and feeds the results back as inputs.
+"""Connects a node's core, which makes decisions but does no I/O, to the real world.
 
-Inputs are handled one at a time, in the event loop. Each effect that has to wait runs in a task of
-its own, and its result is a later input. No decisions are made here.
+The core takes an input (a reply, a message, a timer) and returns effects, such as "call the store".
+The driver performs the effects. Inputs are handled one at a time, in the event loop. Each effect
+that has to wait runs in a task of its own, and its result is a later input. No decisions are made
+here.
 """
 
 from __future__ import annotations
@@ -64,12 +66,13 @@ log = logging.getLogger("peerupgrade")
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """Connections, disk and clock of one node. The store is lock server 0.
+    """The connections, disk and clock of one node. The store also acts as lock server 0.
 
     Attributes:
-        is_new_cluster: whether no node can have persisted state of this cluster.
-        is_store_intact: whether the store is embedded, and was last stopped in order.
-        store_place: where the store is, without secrets.
+        is_new_cluster: Whether it is certain that no node has saved state for this cluster.
+        is_store_intact: Whether the nodes run the store themselves, and it was last shut down
+            cleanly, so that it has lost no writes.
+        store_place: The location of the store, without secrets.
     """
 
     store: Store
@@ -86,18 +89,14 @@ class Ports:
 
 
 class Driver:
-    """Drives one core node.
+    """Runs the core of one node: gives it inputs, and performs the I/O that it asks for.
 
-    Args:
-        core: the node.
-        ports: its connections, disk and clock.
-        application: code that the application has registered.
-        on_input: called after every input, with the events that it emitted.
+    `on_input` is called after every input, with the events that the input has caused.
 
     Attributes:
-        stopped: set once the node has stopped.
-        failure: error that stopped the node; None if it stopped on request or still runs.
-        store_refusal: why the store refuses writes; None since it last accepted one.
+        stopped: An event that is set once the node has stopped.
+        failure: The error that stopped the node; None if it stopped on request or still runs.
+        store_refusal: The store's last refusal of a write; None once it accepts writes again.
     """
 
     def __init__(
@@ -117,7 +116,7 @@ class Driver:
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers: dict[Timer, asyncio.TimerHandle] = {}
         self._members_subscription: asyncio.Task[None] | None = None
-        self._member_messages: list[MemberMessage] = []  # of this iteration of the event loop
+        self._member_messages: list[MemberMessage] = []  # received in this loop iteration
         self._last_save: asyncio.Future[None] | None = None
         self._emitted: list[Emit] = []
         self._performers = self._make_performers()
@@ -138,7 +137,7 @@ class Driver:
         await self.stopped.wait()
 
     async def close(self) -> None:
-        """Cancel all tasks and wait for their end."""
+        """Cancel the node's timers and tasks, and wait until the tasks have ended."""
         self.stopped.set()
         for timer in self._timers.values():
             timer.cancel()
@@ -150,7 +149,10 @@ class Driver:
             await self._last_save  # the file must not be closed during a write
 
     def feed(self, event: Input) -> None:
-        """Give the core one input and perform the effects; another thread does not wait for it."""
+        """Give the core one input, and perform the effects that it returns.
+
+        A call from another thread only schedules that in the node's event loop.
+        """
         if self.stopped.is_set():
             return
         if threading.get_ident() != self._thread:
@@ -167,7 +169,7 @@ class Driver:
         self._on_input(emitted)
 
     def receive_packet(self, packet: Packet, _source: str) -> None:
-        """Feed a gossip packet of another node."""
+        """Give the core a gossip packet that another node has sent."""
         self.feed(PacketReceived(packet))
 
     def _fail(self, error: BaseException) -> None:
@@ -181,7 +183,7 @@ class Driver:
         self.stopped.set()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task that ends with the node; if it fails, the node fails."""
+        """Start a task that is cancelled when the node ends. An error in it stops the node."""
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._task_ended)
@@ -197,7 +199,7 @@ class Driver:
     # --- effects ----------------------------------------------------------------------------------
 
     def _make_performers(self) -> Mapping[type[Effect], Callable[[Any], object]]:
-        """Return the function for each effect that does not run the application's code."""
+        """Map each type of effect to its handler, except for effects that run application code."""
         return {
             CallStore: lambda effect: self.spawn(self._call_store(effect)),
             CallLock: lambda effect: self.spawn(self._call_lock(effect)),
@@ -232,7 +234,10 @@ class Driver:
         self.feed(StoreReplied(call.requester, call.call, reply, asked_s))
 
     def _note_refusal(self, request: Request, reply: Reply) -> None:
-        """Log a refusal once, until the store accepts a write again; reads prove nothing."""
+        """Log that the store refuses writes, once until it accepts a write again.
+
+        A successful read does not count, because a store that refuses writes still answers reads.
+        """
         if isinstance(reply, Failed):
             if reply.refused and reply != self.store_refusal:
                 self.store_refusal = reply
@@ -305,7 +310,10 @@ class Driver:
         return self.spawn(self._ports.bus.listen(receive, members=members))
 
     def _collect(self, now_s: float, message: MemberMessage) -> None:
-        """Feed messages together: in a raise, the master receives several from each member."""
+        """Queue a member's message, so that the core gets all of one loop iteration in one input.
+
+        While the acting version rises, the master receives several messages from each member.
+        """
         if isinstance(message, MemberChanged) and message.member is not None:
             self._steps.member_changed(now_s, message.member)
         if not self._member_messages:

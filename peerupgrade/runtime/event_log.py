@@ -27,7 +27,7 @@ class Events:
         self._listeners: set[asyncio.Queue[NodeEvent]] = set()
 
     def publish(self, emitted: Emit, record: ClusterRecord | None) -> None:
-        """Log an event, and send it to all listeners with the newest record that the node knows."""
+        """Log an event, and send it to all listeners with the revision of the cluster record."""
         event = emitted.event
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):
@@ -35,9 +35,9 @@ class Events:
         detail = masked(emitted.detail)
         revision = record.revision if record is not None else 0
         rollout = record.rollout.id if record is not None and record.rollout is not None else None
-        parts = {"node": self.node, "event": str(event), "detail": detail, "revision": revision}
-        parts |= {"rollout": rollout} if rollout else {}
-        log.log(level, "%s: %s", self.node, masked(emitted.sentence), extra={"event": parts})
+        fields = {"node": self.node, "event": str(event), "detail": detail, "revision": revision}
+        fields |= {"rollout": rollout} if rollout else {}
+        log.log(level, "%s: %s", self.node, masked(emitted.sentence), extra={"event": fields})
         happened = NodeEvent(unix_ms(), self.node, event, detail, revision)
         for queue in self._listeners:
             if queue.full():
@@ -45,7 +45,7 @@ class Events:
             queue.put_nowait(happened)
 
     def listen(self) -> AsyncGenerator[NodeEvent]:
-        """Follow events from now on; a slow reader loses the oldest ones."""
+        """Return an iterator over the node's future events. A slow reader loses the oldest."""
         queue: asyncio.Queue[NodeEvent] = asyncio.Queue(_UNREAD_MAX)
         self._listeners.add(queue)
         return self._read(queue)

@@ -1,7 +1,7 @@
-"""Commands of agents that cannot run, such as scripts that are missing.
+"""Lets agents report configured commands that cannot run, such as scripts that are missing.
 
-Theory of operation: each agent looks at its own commands in intervals, and writes changes to the
-store. So every node can name all of them before an upgrade begins.
+Theory of operation: each agent checks its own commands regularly, and writes changes to the store.
+So every node can name the failing commands of all agents before an upgrade begins.
 """
 
 from __future__ import annotations
@@ -21,31 +21,30 @@ _INTERVAL_S = 10.0
 async def report_failing_commands(
     name: str, store: Store, find: Callable[[], Iterable[ConfigError]]
 ) -> None:
-    """Report the commands of a node until this is cancelled.
+    """Keep the store's list of a node's unusable commands up to date, until cancelled.
 
-    Args:
-        name: of the node.
-        store: keeps the report.
-        find: returns why commands cannot run.
+    `find` is called regularly in a thread, and returns an error for each such command.
     """
     reported = None
     while True:
-        found = await asyncio.to_thread(lambda: [(one.message, one.hint) for one in find()])
-        if found != reported:
+        problems = await asyncio.to_thread(
+            lambda: [(error.message, error.hint) for error in find()]
+        )
+        if problems != reported:
             try:
-                text = msgspec.json.encode(found).decode() if found else ""
+                text = msgspec.json.encode(problems).decode() if problems else ""
                 await store.write_notes(BOOK, {name: text})
-                reported = found
+                reported = problems
             except PeerUpgradeError:
                 pass  # the next round repeats it
         await asyncio.sleep(_INTERVAL_S)
 
 
 async def read_failing_commands(store: Store) -> dict[str, list[ConfigError]]:
-    """Return why commands of nodes cannot run, by the names of the nodes.
+    """Return the errors that agents have reported about their unusable commands, by node name.
 
     Raises:
-        UnavailableError: the store does not answer.
+        UnavailableError: The store does not answer.
     """
     return {
         name: [

@@ -1,4 +1,4 @@
-"""Hands the cluster record from the workers of a server to those that replace them.
+"""Passes the cluster's state from the worker processes of a server to their replacements.
 
 A server such as gunicorn replaces workers at any time, also while the store is down. An ephemeral
 node has no file from which the new worker could learn the acting version. But all processes that
@@ -24,7 +24,7 @@ _SIZE = 2**20  # only pages that are written take up memory
 
 
 class ForkMemory:
-    """The last record at which a node has operated, in this process or in a forked one."""
+    """Memory shared with forked processes, which holds the last cluster record that a node used."""
 
     def __init__(self) -> None:
         self._process = os.getpid()
@@ -32,7 +32,7 @@ class ForkMemory:
         self._written: ClusterRecord | None = None
 
     def keep(self, record: ClusterRecord | None) -> None:
-        """Remember a record; None: forget it."""
+        """Store a cluster record for later worker processes, or erase it by passing None."""
         if record is self._written:
             return
         self._written = record
@@ -42,7 +42,11 @@ class ForkMemory:
         self._shared[: _HEAD.size + len(body)] = _HEAD.pack(len(body), zlib.crc32(body)) + body
 
     def recall(self) -> ClusterRecord | None:
-        """Return the record in a forked process; the first one may start again much later."""
+        """Return the cluster record that an earlier worker has stored, or None.
+
+        The process that created the memory always gets None. It may start its node again much
+        later, when the record is outdated.
+        """
         length, checksum = _HEAD.unpack_from(self._shared)
         body = self._shared[_HEAD.size : _HEAD.size + length]
         if os.getpid() == self._process or not body or zlib.crc32(body) != checksum:

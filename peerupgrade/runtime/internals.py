@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """Everything that a node has once it was started."""
+    """The running parts of a node, which exist only once it has been started."""
 
     process: int
     loop: asyncio.AbstractEventLoop
@@ -47,7 +47,9 @@ class Started:
 
 @dataclass(slots=True)
 class Role:
-    """How a node differs from one that is embedded in its program. It is read at each start.
+    """Options that set a special node, such as an agent's, apart from one embedded in a program.
+
+    The node reads them at each start.
 
     The flags become the fields of `NodeConfig` with the same names, and are explained there.
 
@@ -68,7 +70,7 @@ class Role:
 
 
 class Internals:
-    """The interface of one node for the rest of this package.
+    """Access to a node's inner parts for the rest of this package; programs do not use it.
 
     Attributes:
         application: The callbacks, hooks and collections that are registered with the node.
@@ -120,7 +122,7 @@ class Internals:
         await self.started.waiters.until(reached)
 
     def read_installed_with(self, read: ReadInstalled) -> None:
-        """Set the function that reads the installed and the lowest supported version."""
+        """Set the function that reports the node's installed and lowest supported versions."""
 
         async def read_versions() -> InstalledChanged:
             return self.versions.installed(*await read())

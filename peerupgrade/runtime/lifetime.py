@@ -1,4 +1,4 @@
-"""Ties a node to its process: it can have a thread, and it stops when the program ends without it.
+"""Runs a node in a background thread, and stops a node that its program has left running.
 
 A node that is not stopped stays a member, and holds back every upgrade. Programs end in two ways
 without a call of `stop`. `asyncio.run` cancels all tasks and waits for them, so a task of the node
@@ -19,11 +19,12 @@ from typing import Any, TypeAlias
 _Work: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 
 _CLOSE_S = 5.0  # for the connections and an embedded store, after the stop itself
-_OWN_STOP_S = 0.05  # for a program that was cancelled, too, and stops the node in its own way
+# This time is left to a program that was cancelled, too, and stops the node in its own way.
+_OWN_STOP_S = 0.05
 
 
 class StopAtEnd:
-    """Calls `stop` when the running event loop or the process ends, until it is dismissed."""
+    """Stops a node when the running event loop or the process ends, unless dismissed before."""
 
     def __init__(self, stop: _Work, timeout_s: float) -> None:
         self._stop, self._timeout_s = stop, timeout_s
@@ -33,7 +34,7 @@ class StopAtEnd:
         atexit.register(self._at_exit)
 
     async def dismiss(self) -> None:
-        """Do nothing at the end, because the node is being stopped."""
+        """Cancel the automatic stop at exit, because the program is stopping the node itself."""
         atexit.unregister(self._at_exit)
         self._dismissed.set()
         if self._task is not asyncio.current_task():
@@ -60,10 +61,10 @@ class StopAtEnd:
 
 
 class NodeThread:
-    """A daemon thread with an event loop, which runs from `start` until `close`.
+    """A daemon thread with an event loop for a node. It runs `start`, and lives until `close`.
 
     Raises:
-        PeerUpgradeError: whatever `start` raises; the thread has ended then.
+        PeerUpgradeError: Whatever `start` raises. The thread has ended in that case.
     """
 
     def __init__(self, start: _Work) -> None:

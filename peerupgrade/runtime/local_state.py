@@ -25,7 +25,9 @@ _SERVER_LOCK = "lock"
 
 @contextmanager
 def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
-    """Yield the names of the nodes in a cluster's directory, and let none of them start meanwhile.
+    """Lock the directory of a stopped local cluster, and yield the names of its nodes.
+
+    None of the nodes can start until the block ends.
 
     Raises:
         RefusedError: A node runs, or may belong to a cluster in an external store.
@@ -39,7 +41,7 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
             return try_lock(fd)
 
         try:
-            nodes = sorted(one for one in directory.glob("[!.]*") if one.is_dir())
+            nodes = sorted(entry for entry in directory.glob("[!.]*") if entry.is_dir())
             # The shared store, and those that each node had in the first release.
             stores = [*directory.glob(f".*/{_SERVER_LOCK}"), *directory.glob(f"*/*/{_SERVER_LOCK}")]
             for node in nodes:
@@ -65,7 +67,7 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
 
 
 def delete_cluster(directory: Path) -> None:
-    """Delete the contents of a cluster's directory, inside of `stopped_local_cluster`.
+    """Delete a local cluster's directory. Call this inside of `stopped_local_cluster`.
 
     Raises:
         ConfigError: Something cannot be deleted.

@@ -95,9 +95,12 @@ if TYPE_CHECKING:
 log = logging.getLogger("peerupgrade")
 
 _DEFAULT_PROBING = Probing()
-_LINGER_S = 30.0  # for the start of a worker's successor, as long as gunicorn allows
-_HURRIED_STOP_S = 2.0  # of a process whose successor waits, while the store is down
-# What forked processes have inherited from running nodes. Closing it would disturb the parent.
+# A stopped worker stays a member this long, so that its successor can join before the version
+# rises. It is the time that gunicorn allows for a start.
+_LINGER_S = 30.0
+_HURRIED_STOP_S = 2.0  # for a process whose successor waits while the store is down
+# The running nodes that this process has inherited through a fork. They are kept referenced,
+# because closing their connections would disturb the parent process.
 _INHERITED: list[object] = []
 
 _T = TypeVar("_T")
@@ -110,18 +113,18 @@ _RunStep = TypeVar("_RunStep", bound=RunStep)
 
 
 class Node(OldNode):
-    """A node of the cluster.
+    """One member of a cluster, embedded in a Python program.
 
     Use it as an asynchronous context manager, or call `start` and `stop`. Register formats,
     callbacks and hooks before it starts. It can be started again after it was stopped, also in
     another event loop.
 
     Args:
-        settings: settings of the node.
-        connect: opens its connections; tests replace it to stay in memory.
+        settings: The node's name, cluster, installed version and other settings.
+        connect: The function that opens the node's connections. Tests replace it to stay in memory.
 
     Raises:
-        ConfigError: a setting is missing or wrong, or the versions contradict each other.
+        ConfigError: A setting is missing or wrong, or the versions contradict each other.
     """
 
     def __init__(self, settings: Settings, *, connect: Connect = open_ports) -> None:
@@ -160,7 +163,7 @@ class Node(OldNode):
     # --- start and stop ---------------------------------------------------------------------------
 
     async def __aenter__(self) -> Self:
-        """Start the node and wait until it operates."""
+        """Start the node, and wait until the cluster has admitted it and it may serve."""
         await self.start()
         try:
             await self.wait_operating()
@@ -179,12 +182,13 @@ class Node(OldNode):
         await self.stop()
 
     async def start(self) -> None:
-        """Connect the node and request its admission, without waiting for it.
+        """Connect the node and ask the cluster to admit it, without waiting for the answer.
 
         Raises:
-            ConfigError: the node is already running, its state directory is in use, or no server
+            ConfigError: The node is already running, its state directory is in use, or no server
                 can be started.
-            DataError: its persisted state cannot be read.
+            DiskError: The state directory cannot be written.
+            DataError: The node's persisted state cannot be read.
         """
         if self._is_running:
             raise ConfigError(
@@ -260,7 +264,7 @@ class Node(OldNode):
             continues=role.continues,
             takes_over=role.takes_over,
             has_lasting_switches=role.has_lasting_switches,
-            collections={name: one.versions for name, one in application.formats.items()},
+            collections={name: formats.versions for name, formats in application.formats.items()},
             steps={} if settings.observer else application.hooks.versions,
             installs=application.turns.installs,
             restarts=application.turns.restarts,
@@ -300,18 +304,21 @@ class Node(OldNode):
         self._expects_startup = True
 
     def startup_done(self) -> None:
-        """Report that the application has started. Waiting for a version implies that."""
+        """Report that the application has started, so that the acting version may rise again.
+
+        This ends what `expect_startup` began. Waiting for a version has the same effect.
+        """
         if self._startup is not None:
             self._startup.end()
 
     def start_in_thread(self) -> None:
-        """Start the node in a thread of its own, and wait as `async with` does.
+        """Start the node in a background thread, and wait until it may serve.
 
         This is for programs without asyncio, which use `guard_sync`. The node stops when the
         process exits. If it is ephemeral, a forked process starts its own node on first use.
 
         Raises:
-            PeerUpgradeError: as for `start`, `wait_operating` and `serve`.
+            PeerUpgradeError: Any error of `start`, `wait_operating` or `serve`.
         """
         if self._thread is not None and self._thread.process != os.getpid():
             self._leave_parent()
@@ -319,7 +326,10 @@ class Node(OldNode):
         self._thread = NodeThread(partial(start_reachable, self))
 
     def stop_thread(self) -> None:
-        """Stop the node of `start_in_thread`, in a process that runs no exit handlers."""
+        """Stop a node that was started with `start_in_thread`, and end its thread.
+
+        A process needs this only if it runs no exit handlers.
+        """
         thread = self._thread
         if thread is not None and thread.process == os.getpid():
             self._thread = None
@@ -333,7 +343,7 @@ class Node(OldNode):
         self._is_running = False
 
     def _follow_fork(self) -> None:
-        """Start this process's own ephemeral node, if the thread was left behind by a fork."""
+        """In a forked process, start a new ephemeral node, since the parent's thread is gone."""
         if self._thread is None or self._thread.process == os.getpid():
             return
         # The node's own callbacks may ask a gate while it starts.
@@ -350,7 +360,7 @@ class Node(OldNode):
             The URL, or "" if the setting `listen` is empty.
 
         Raises:
-            ConfigError: the address cannot be used.
+            ConfigError: The address cannot be used.
         """
         if not self.settings.listen:
             return ""
@@ -364,40 +374,40 @@ class Node(OldNode):
         return served.url
 
     async def stop(self, *, leave: bool | None = None) -> None:
-        """Finish running operations, hand mastership over, and disconnect.
+        """Stop the node: finish running operations, hand over the master role, and disconnect.
 
         Args:
-            leave: whether the node leaves the cluster; if not, it stays a member that is away.
-                Default: the setting `on_stop`.
+            leave: Whether the node leaves the cluster. If not, it stays a member that is marked as
+                away. The default is the setting `on_stop`.
         """
-        parts = self._started
-        if parts is None or not self._is_running or parts.conditions.is_stopping:
+        started = self._started
+        if started is None or not self._is_running or started.conditions.is_stopping:
             return
-        self._refuse_operations(parts)
+        self._refuse_operations(started)
         if leave is None:
             leave = self.settings.on_stop == "leave"
         try:
             await self._dismiss_stop_at_end()
             await self._http.aclose()
-            await self._sign_off(parts, leave)
+            await self._sign_off(started, leave)
         finally:
-            await parts.driver.close()
+            await started.driver.close()
             await self._resources.aclose()
             self._is_running = False
 
     async def kill(self) -> None:
         """Stop the node without leaving the cluster, as if its process had died; for tests."""
-        parts = self._started
-        if parts is not None and self._is_running:
-            self._refuse_operations(parts)
+        started = self._started
+        if started is not None and self._is_running:
+            self._refuse_operations(started)
             await self._dismiss_stop_at_end()
             await self._http.aclose()
-            await parts.driver.close()
+            await started.driver.close()
             await self._resources.aclose()
             self._is_running = False
 
-    def _refuse_operations(self, parts: Started) -> None:
-        parts.conditions.is_stopping = True
+    def _refuse_operations(self, started: Started) -> None:
+        started.conditions.is_stopping = True
         self._application.guards.steady = None
 
     async def _dismiss_stop_at_end(self) -> None:
@@ -405,15 +415,19 @@ class Node(OldNode):
         if pending is not None:
             await pending.dismiss()
 
-    async def _sign_off(self, parts: Started, leave: bool) -> None:
-        """Drain the node and update its membership; both share `stop_timeout_s`."""
-        timeout_s, now_s = self.settings.stop_timeout_s, parts.ports.clock.now_s
+    async def _sign_off(self, started: Started, leave: bool) -> None:
+        """Wait for running operations, then tell the store that the node leaves or is away.
+
+        Both together may take `stop_timeout_s`.
+        """
+        timeout_s, now_s = self.settings.stop_timeout_s, started.ports.clock.now_s
         deadline_s = now_s() + timeout_s
-        parts.driver.feed(Resign())
-        membership = parts.core.membership
-        # A member that is away outlasts its lease, so it would stay if it is killed in the drain.
+        started.driver.feed(Resign())
+        membership = started.core.membership
+        # A member that is away is kept even after its lease has ended. So a leaving node with a
+        # lease is not marked as away, or it would stay a member if it were killed during the drain.
         if not (leave and self.settings.lease_s):
-            parts.driver.feed(SetAway(True))
+            started.driver.feed(SetAway(True))
         if not await finishes_within(self._application.guards.drained(None), timeout_s):
             oldest = self._application.guards.oldest(None, self.settings.name)
             log.warning(
@@ -421,15 +435,15 @@ class Node(OldNode):
                 " The oldest is %s.",
                 *(self.settings.name, timeout_s, oldest),
             )
-        parts.driver.feed(Stop(leave))
+        started.driver.feed(Stop(leave))
         if membership.config.ephemeral or membership.config.linger_ms:
-            await finishes_within(parts.driver.wait_stopped(), _HURRIED_STOP_S)
+            await finishes_within(started.driver.wait_stopped(), _HURRIED_STOP_S)
             if membership.store_failed_s is not None:
                 log.info(
                     "%s: The store is down, so this node stops without leaving.", self.settings.name
                 )
                 return
-        if not await finishes_within(parts.driver.wait_stopped(), max(1.0, deadline_s - now_s())):
+        if not await finishes_within(started.driver.wait_stopped(), max(1.0, deadline_s - now_s())):
             log.warning(
                 "%s: The store did not confirm the stop, so the node is still a member and holds"
                 " back upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped",
@@ -441,7 +455,7 @@ class Node(OldNode):
 
     @property
     def acting(self) -> str | None:
-        """Acting version of the cluster, as far as this node knows; None until there is one.
+        """The cluster's acting version as far as this node knows, or None until there is one.
 
         See `operating` and `is_active` for what this node may do.
         """
@@ -452,7 +466,7 @@ class Node(OldNode):
 
     @property
     def operating(self) -> str | None:
-        """Version that this node behaves as; None while it is suspended, or knows none."""
+        """The version that this node behaves as now, or None if it may not serve or knows none."""
         self._note_poll(self._config.installed)
         behaviour = self._behaviour()
         return str(behaviour.version) if behaviour and behaviour is not UNKNOWN else None
@@ -461,11 +475,15 @@ class Node(OldNode):
         self._follow_fork()
         if self._started is None:
             return None
+        # The clock decides whether the lease has expired, because its timer may be late (R6).
         now_s = self._started.ports.clock.now_s() if self.settings.lease_s else 0.0
-        return serving_behaviour(self._started.core.membership, now_s)  # R6: the clock decides
+        return serving_behaviour(self._started.core.membership, now_s)
 
     def _note_poll(self, wanted: Version) -> None:
-        """Tell the startup if the application asks for a version that waits for this startup."""
+        """Record that the application asks for a version that its unfinished startup holds back.
+
+        Repeated questions end the startup, which would otherwise wait for itself.
+        """
         if self._startup is None or self._startup.is_over or self._started is None:
             return
         operating = self._started.core.membership.operating
@@ -488,8 +506,8 @@ class Node(OldNode):
                 does not know the acting version yet.
 
         Raises:
-            VersionError: the version cannot be read.
-            UnavailableError: the answer is not known, and there is no fallback.
+            VersionError: The version cannot be read.
+            UnavailableError: The answer is not known, and there is no fallback.
         """
         # A gate is asked on every request, so the usual case calls no other method.
         operation, guards = current_operation(), self._application.guards
@@ -503,7 +521,7 @@ class Node(OldNode):
         return self._answer(self._parse(version), provisional=provisional, fallback=fallback)
 
     def _answer(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
-        """Answer a gate in any state of the node."""
+        """Work out the result of `is_active` the slow way, which is right in any node state."""
         behaviour = self._application.guards.current or self._behaviour()
         self._warn_if_elsewhere()
         self._note_poll(wanted)
@@ -515,7 +533,11 @@ class Node(OldNode):
         return (newest or behaviour.version) >= wanted
 
     def _answer_unknown(self, wanted: Version, fallback: bool | None) -> bool:
-        """Answer a gate without knowing the acting version; the release itself bounds that."""
+        """Answer `is_active` for a node that does not know the acting version yet.
+
+        The acting version must lie between the lowest supported and the installed version, which
+        settles some questions. The others need the fallback.
+        """
         if wanted <= self._config.lowest or wanted > self._config.installed:
             return wanted <= self._config.lowest
         if fallback is not None:
@@ -527,7 +549,7 @@ class Node(OldNode):
         )
 
     def _warn_if_elsewhere(self) -> None:
-        """Log once that the node does not know the cluster, for example in a WSGI server."""
+        """Warn once if the node does not run in this process, as in a forked WSGI worker."""
         started = self._started
         if self._has_warned or (started is not None and started.process == os.getpid()):
             return
@@ -547,7 +569,7 @@ class Node(OldNode):
 
     @asynccontextmanager
     async def guard(self, name: str = "") -> AsyncIterator[str]:
-        """Mark an operation, and yield the version that it must use from start to end.
+        """Mark a request or job as one operation, and yield the version that it uses throughout.
 
         The node confirms a newer version once all operations of the older one have ended. No
         operation may take longer than the setting `guard_max_s`. A guard inside another one is part
@@ -560,7 +582,7 @@ class Node(OldNode):
             The version; "" if an ephemeral node serves without knowing it yet.
 
         Raises:
-            SuspendedError: the node may not operate now. If its process was frozen for longer than
+            SuspendedError: The node may not operate now. If its process was frozen for longer than
                 its lease, it first waits a moment to be admitted again.
         """
         guards = self._application.guards
@@ -576,7 +598,10 @@ class Node(OldNode):
 
     @contextmanager
     def guard_sync(self, name: str = "") -> Iterator[str]:
-        """Mark an operation in synchronous code, with `with` or as a decorator; see `guard`."""
+        """Mark a request or job in synchronous code, so that it keeps one version throughout.
+
+        Use it with `with` or as a decorator. Otherwise it works like `guard`.
+        """
         guards = self._application.guards
         operation = guards.begin_if_steady(name)
         if operation is None:
@@ -591,14 +616,17 @@ class Node(OldNode):
 
     def _must_wait_for_return(self) -> bool:
         self._follow_fork()
-        parts = self._started
-        if parts is None or not self._is_running or not parts.conditions.may_be_returning:
+        started = self._started
+        if started is None or not self._is_running or not started.conditions.may_be_returning:
             return False
-        is_alive = parts.process == os.getpid() and parts.loop.is_running()
+        is_alive = started.process == os.getpid() and started.loop.is_running()
         return is_alive and self._application.guards.current is None
 
     def _begin_operation(self, name: str) -> tuple[Guards, Operation]:
-        """Begin an operation in any state of the node; return it with the guards that count it."""
+        """Begin a guarded operation the slow way, which is right in any state of the node.
+
+        Return the operation together with the `Guards` object that tracks it.
+        """
         guards = self._application.guards
         outer = guards.current
         if outer is not None:
@@ -612,10 +640,10 @@ class Node(OldNode):
             guards.end(operation)
 
     def _behaviour_for_operation(self) -> Behaviour:
-        behaviour, parts = self._behaviour(), self._started
-        if behaviour is None or parts is None or parts.conditions.is_stopping:
-            reason = parts.core.membership.reason if parts is not None else "it was not started"
-            if parts is not None and parts.conditions.is_stopping:
+        behaviour, started = self._behaviour(), self._started
+        if behaviour is None or started is None or started.conditions.is_stopping:
+            reason = started.core.membership.reason if started is not None else "it was not started"
+            if started is not None and started.conditions.is_stopping:
                 reason = "it is stopping"
             raise SuspendedError(
                 f"node {self.settings.name!r} does not operate: {reason or 'its lease has expired'}"
@@ -629,21 +657,21 @@ class Node(OldNode):
 
     def status(self) -> NodeStatus:
         """Return the status of this node without asking the store."""
-        parts = self._parts
-        return node_status(parts.core, parts.ports.clock.now_s())
+        started = self._parts
+        return node_status(started.core, started.ports.clock.now_s())
 
     @property
     def operations(self) -> Operations:
-        """Cluster state and commands for operators.
+        """The interface for operators, with reports about the cluster and commands to it.
 
         Raises:
-            UnavailableError: the node was never started.
+            UnavailableError: The node was never started.
         """
         return self._parts.operations()
 
     @property
     def scheme(self) -> Scheme:
-        """Version scheme of the cluster."""
+        """The rules by which the cluster parses and compares versions."""
         return self._versions.scheme
 
     def _parse(self, version: str) -> Version:
@@ -664,7 +692,7 @@ class Node(OldNode):
         return self._started
 
     async def _inside(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Run something in the event loop of the node, from which its connections cannot move."""
+        """Run a coroutine in the node's event loop, to which its connections are bound."""
         loop = self._parts.loop
         if asyncio.get_running_loop() is loop:
             return await work
@@ -679,26 +707,27 @@ class Node(OldNode):
     # --- waiting ----------------------------------------------------------------------------------
 
     async def wait_operating(self, *, patient: bool = False) -> None:
-        """Wait until this node operates, or may serve although its store is down.
+        """Wait until the cluster has admitted this node, or it may serve without its store.
 
         Args:
-            patient: keep waiting while the installed version is older than the acting version.
+            patient: Whether to keep waiting while the installed version is older than the acting
+                version.
 
         Raises:
-            RefusedError: the cluster does not admit the node; the hint says what to change.
-            UnavailableError: the store was unreachable for `start_timeout_s`, or has restarted and
+            RefusedError: The cluster does not admit the node; the hint says what to change.
+            UnavailableError: The store was unreachable for `start_timeout_s`, or has restarted and
                 waits for a member that does not answer.
-            ConfigError: the store rejects the credentials.
+            ConfigError: The store rejects the credentials.
         """
         timeout_s = self.settings.start_timeout_s or None
         await self._inside(self._parts.conditions.wait_operating(timeout_s, patient=patient))
 
     async def wait_settled(self, version: str, timeout_s: float | None = None) -> None:
-        """Wait until every member has confirmed `version` or a newer one.
+        """Wait until every member has confirmed that it behaves as `version` or a newer one.
 
         Raises:
-            TimeoutError: it took longer than `timeout_s`.
-            RefusedError: this node was excluded meanwhile.
+            TimeoutError: The wait took longer than `timeout_s`.
+            RefusedError: This node was excluded meanwhile.
         """
         wanted = self._parse(version)
 
@@ -711,7 +740,7 @@ class Node(OldNode):
         """Wait until all shared data is in the format of `version` or a newer one.
 
         Raises:
-            TimeoutError, RefusedError: as for `wait_settled`.
+            TimeoutError, RefusedError: These are raised as in `wait_settled`.
         """
         wanted = self._parse(version)
 
@@ -735,7 +764,9 @@ class Node(OldNode):
     # --- shared data ------------------------------------------------------------------------------
 
     def collection(self, name: str, *, plain: bool = False) -> Collection:
-        """Return the collection of this name. Register its formats before the node starts.
+        """Return the collection of shared data that has this name.
+
+        Register its formats before the node starts.
 
         Args:
             name: The name, which is the same on all nodes.
@@ -743,7 +774,7 @@ class Node(OldNode):
                 lists, as releases before protocol level 3 did. It is enough to say so once.
 
         Raises:
-            ConfigError: the name cannot be used.
+            ConfigError: The name cannot be used.
         """
         collections = self._application.collections
         if name not in collections:
@@ -766,10 +797,10 @@ class Node(OldNode):
         return await self._inside(self._parts.ports.store.call(request))
 
     async def _catch_up(self, refused: Origin | None, reason: str) -> bool:
-        parts = self._parts
+        started = self._parts
         if not self._is_running:
             return False
-        return await self._inside(parts.conditions.wait_writable(refused, reason))
+        return await self._inside(started.conditions.wait_writable(refused, reason))
 
     def _write_obstacle(self) -> str:
         membership = self._parts.core.membership
@@ -787,14 +818,14 @@ class Node(OldNode):
     # --- callbacks --------------------------------------------------------------------------------
 
     def on_acting(self, callback: _OnActing) -> _OnActing:
-        """Decorator: call `callback(version, previous)` before the node operates at a version.
+        """Decorator: call `callback(version, previous)` before the node switches to a version.
 
         This includes the first version (`previous` is None) and every resumption. If the callback
         fails, the node stays at the previous version, reports the error and retries. The callback
         may be asynchronous.
 
         Raises:
-            ConfigError: it is not a function.
+            ConfigError: The argument is not a function.
         """
         self._application.switches.on_acting(callback)
         return callback
@@ -806,24 +837,26 @@ class Node(OldNode):
         master fails, the next one continues from the last checkpoint: see `StepContext`.
 
         Args:
-            version: release that needs the hook. The hook also runs if a raise skips this version.
-            name: name under which progress is stored. Default: the name of the function.
+            version: The release that needs the hook. The hook also runs if a raise skips this
+                version.
+            name: The name under which progress is stored. The default is the name of the function.
 
         Raises:
-            ConfigError: the name cannot be used, or another hook of the version has it.
+            ConfigError: The name cannot be used, or another hook of the version has it.
         """
         return self._application.hooks.register(HookPhase.BEFORE, version, name)
 
     def migration(self, version: str, *, name: str = "", last: bool = False) -> Register:
-        """Decorator: run `hook(context)` once after every member has settled at `version`.
+        """Decorator: run `hook(context)` once after all members have switched to `version`.
 
         Use it for shared data that is not in a collection. It pauses together with the conversion
         of collections, and the data version rises after it. Otherwise it works like `before`.
 
         Args:
-            version: as for `before`.
-            name: as for `before`.
-            last: run it after all other migrations of the version, because it removes old data.
+            version: The release that needs the migration.
+            name: The name under which progress is stored. The default is the name of the function.
+            last: Whether to run it after all other migrations of the version, because it removes
+                old data.
         """
         return self._application.hooks.register(HookPhase.MIGRATION, version, name, last=last)
 
@@ -839,14 +872,15 @@ class Node(OldNode):
         a callback for `install`, an operator installs the version.
 
         Args:
-            step: name of the step.
-            is_done: called if the process has ended during the step, to tell whether it was done.
-                True: continue with the next step. False: run it again. None: an operator decides.
-                Default: `install` is done if the version is installed, `restart` if this process
-                has started since, and `verify` runs again.
+            step: The name of the step.
+            is_done: A function that tells whether the step was completed, if the process has ended
+                during it. With True the upgrade continues with the next step, with False the step
+                runs again, and with None an operator decides. By default, `install` is done if the
+                version is installed, `restart` is done if this process has started since, and
+                `verify` runs again.
 
         Raises:
-            ConfigError: there is no such step, or it already has a callback.
+            ConfigError: There is no such step, or it already has a callback.
         """
 
         def register(run: _RunStep) -> _RunStep:
@@ -856,13 +890,13 @@ class Node(OldNode):
         return register
 
     def on_refused_password(self, read_store: Callable[[], str]) -> Callable[[], str]:
-        """Decorator: call `read_store()` for the URL of the store when it refuses the password.
+        """Decorator: get a new store URL from `read_store()` if the store refuses the password.
 
         This lets you change the password, or use tokens that expire, while the program runs.
         Register the function before the node starts.
 
         Raises:
-            ConfigError: it is not a function.
+            ConfigError: The argument is not a function.
         """
         check_callback("on_refused_password", read_store)
         self._internals.role.read_store = read_store
@@ -876,11 +910,11 @@ class Node(OldNode):
         is healthy, and reacts to an unhealthy one according to its strategy.
 
         Args:
-            check: the callback; several can be registered.
-            probing: interval and thresholds, the same for all checks of a node.
+            check: The callback. Several can be registered.
+            probing: The interval and thresholds, which must be the same for all checks of a node.
 
         Raises:
-            ConfigError: another check has a different `probing`.
+            ConfigError: Another check has a different `probing`.
         """
         self._application.health_checks.register(check, probing)
         return check
@@ -894,7 +928,7 @@ class Node(OldNode):
         name of this node, or that of another one to compare with.
 
         Raises:
-            ConfigError: the check has no bound, or there is another one of this name.
+            ConfigError: The check has no bound, or another check has the same name.
         """
 
         def register(measure: _Measure) -> _Measure:
@@ -910,7 +944,7 @@ class Node(OldNode):
         events: Sequence[str] = USUAL_EVENTS,
         blocked_s: float = 600.0,
     ) -> _OnNotification:
-        """Decorator: call `callback(notification)` for what operators should know at once.
+        """Decorator: call `callback(notification)` for events that operators should know of.
 
         The master calls it, so the program is told once and not on every node. If the callback
         fails or takes a minute, it is called again later, for a day; newer notifications do not
@@ -918,12 +952,14 @@ class Node(OldNode):
         with the same `id`. The callback may be asynchronous.
 
         Args:
-            callback: gets a `peerupgrade.Notification`.
-            events: `blocked`, and changes in the history, such as `raised` or `rollout-paused`.
-            blocked_s: how long something must hold back the upgrade to count as `blocked`.
+            callback: A function that takes a `peerupgrade.Notification`.
+            events: The events to report: `blocked`, and changes in the history, such as `raised` or
+                `rollout-paused`.
+            blocked_s: How long something must hold back the upgrade to count as `blocked`.
 
         Raises:
-            ConfigError: it is not a function, there already is one, or there is no such event.
+            ConfigError: The callback is not a function, another one is already registered, or there
+                is no such event.
         """
         if self._internals.role.receivers:
             raise ConfigError(
@@ -936,7 +972,8 @@ class Node(OldNode):
         """Report that another version is installed on this node now.
 
         Raises:
-            ConfigError: a version cannot be read, or they contradict each other; nothing changes.
+            ConfigError: A version cannot be read, or the two contradict each other. Nothing changes
+                then.
         """
         lowest = lowest_supported or self.settings.lowest_supported
         self._parts.driver.feed(self._versions.installed(installed, lowest))
@@ -962,11 +999,15 @@ class Node(OldNode):
         for callback in self._internals.after_input:
             callback()
 
-    def _steady(self, parts: Started) -> Steady | None:
-        """Return what requests and gates may rely on until the next input; None if nothing."""
-        membership = parts.core.membership
-        is_starting = self._startup is not None and not self._startup.is_over  # it counts the gates
-        if membership.operating is None or is_starting or parts.conditions.is_stopping:
+    def _steady(self, started: Started) -> Steady | None:
+        """Return the cached state from which gates are answered quickly until the next input.
+
+        Return None unless the node operates normally, so that gates take the slow path.
+        """
+        membership = started.core.membership
+        # During the startup, gates take the slow path, which counts how often they are asked.
+        is_starting = self._startup is not None and not self._startup.is_over
+        if membership.operating is None or is_starting or started.conditions.is_stopping:
             return None
         behaviour = Behaviour(membership.operating, membership.provisional)
         if behaviour != last_behaviour(membership):  # the answers would change if the lease ended
@@ -976,7 +1017,7 @@ class Node(OldNode):
         if gates is None or gates.behaviour != behaviour or self._gates_scheme is not self.scheme:
             gates, self._gates_scheme = Gates(behaviour, self._parse), self.scheme
         until_s = membership.lease.deadline_s if membership.lease.duration_s else inf
-        return Steady(gates, parts.process, until_s)
+        return Steady(gates, started.process, until_s)
 
     def _tell_later_workers(self, membership: Membership) -> None:
         if self._fork_memory is None:
@@ -987,7 +1028,10 @@ class Node(OldNode):
             self._fork_memory.keep(None)
 
     def _note_types(self, keeps_types: bool) -> None:
-        """Log the moment from which values keep their types; no canary can show its effect."""
+        """Log when the cluster begins to store values with their types, such as dates.
+
+        That happens only after the last node is upgraded, so a test on one node cannot show it.
+        """
         lacked_types, self._lacks_types = self._lacks_types, not keeps_types
         if lacked_types and keeps_types:
             for collection in self._application.collections.values():
@@ -1024,7 +1068,7 @@ def _config(settings: Settings, scheme: Scheme) -> NodeConfig:
 
 
 def _generated_name(prefix: str) -> str:
-    """Return a name that no other process has, and by which operators can find the container."""
+    """Return a unique node name, made of the prefix or the host name, and random characters."""
     host = re.sub(r"[^A-Za-z0-9.-]", "", socket.gethostname()).lstrip(".-")
     return (
         f"{(prefix or host or 'node').encode()[:63].decode(errors='ignore')}-{secrets.token_hex(4)}"

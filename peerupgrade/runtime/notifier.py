@@ -1,4 +1,7 @@
-"""Tells the program what happens in its cluster; see `core.explain.notifications`."""
+"""Sends notifications about the cluster to a receiver while this node is the master.
+
+`core.explain.notifications` decides what is worth a notification.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,9 @@ from peerupgrade.runtime.waiters import finishes_within
 
 log = logging.getLogger("peerupgrade")
 
-_LOOK_S = 10.0  # between looks at blockers, which become old without any change
-_SETTLE_S = 0.2  # after a change: a raise consists of several, and must not be disturbed
+_LOOK_S = 10.0  # between checks of blockers, which become overdue without any change
+# A pause after each change. A raise consists of several changes, and must not be slowed down.
+_SETTLE_S = 0.2
 _AGAIN_S = (1.0, 300.0)
 _BUSY_MAX_S = 3600.0
 _GIVEN_UP_MS = 24 * 3600 * 1000
@@ -39,7 +43,7 @@ _PAGE, _ALL = 100, 20_000
 
 @dataclass(slots=True)
 class Notifier:
-    """Calls the callback as long as this node is master."""
+    """Delivers notifications to one receiver's callback as long as this node is the master."""
 
     wanted: Notifying
     operations: Operations
@@ -47,17 +51,17 @@ class Notifier:
     _repeat_after_s: float = _AGAIN_S[0]
     _repeat_at_s: float = 0.0  # by the clock of the event loop
     _busy_until_s: float = 0.0  # the receiver has asked for a pause
-    _busy: str = ""  # how
+    _busy: str = ""  # the text of that request
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Send notifications whenever this node is the master, until cancelled."""
         while True:
             await self.operations.waiters.until(self._is_master)
             try:
                 self._notified = await self.operations.ports.store.read_notes(self.wanted.book)
                 while self._is_master():
                     await self._look()
-            except PeerUpgradeError as error:  # the store does not answer, and then why says so
+            except PeerUpgradeError as error:  # the store is down, which `peerupgrade why` reports
                 log.debug("cannot look for notifications: %s", error)
                 await asyncio.sleep(_AGAIN_S[0])
 
@@ -65,20 +69,21 @@ class Notifier:
         return self.operations.core.master.epoch > 0
 
     async def _look(self) -> None:
-        """Tell what is new, then wait for the next change."""
+        """Send all notifications that are due, then wait for the cluster's next change."""
         report, before = self.operations.cached_report(), self._revision()
         if report.live and report.snapshot is not None:
             changes = await self._changes(report.now_ms)
             if changes or self._repeat_in_s() <= 0:
-                await self._repeat(report.now_ms)  # first, so that an outage does not mix them up
+                # Older notifications go first, so that an outage does not change their order.
+                await self._repeat(report.now_ms)
             for change in changes:
                 await self._tell(change, {POSITION: change.id})
             gone = ended_blockers(report.blockers, self._notified)
             await self._note(dict.fromkeys(gone, ""))
             if BLOCKED in self.wanted.events:
                 blocked_s, now_ms = self.wanted.blocked_s, report.now_ms
-                found = new_blockers(report.blockers, self._notified, blocked_s, now_ms)
-                for blocker, note in found:
+                overdue = new_blockers(report.blockers, self._notified, blocked_s, now_ms)
+                for blocker, note in overdue:
                     await self._tell(blocker, note)
         changed = lambda: self._revision() != before or not self._is_master()  # noqa: E731
         pause_s = min(_LOOK_S, self._repeat_in_s())
@@ -86,7 +91,7 @@ class Notifier:
         await asyncio.sleep(_SETTLE_S)
 
     def _revision(self) -> int:
-        """Return the newest revision; 0 until this master has read the store."""
+        """Return the cluster record's revision, or 0 until this master has read the store."""
         core = self.operations.core
         record = core.membership.newest_record
         return 0 if record is None or core.master.snapshot is None else record.revision
@@ -99,7 +104,10 @@ class Notifier:
         return new_changes(history, self._notified, self.wanted.events, now_ms)
 
     async def _tell(self, notification: Notification, note: Notified) -> None:
-        """Call the callback, and note that in the store. A failure does not delay newer ones."""
+        """Send a notification, and note in the store that it was sent or has failed.
+
+        A failed notification is repeated later, and does not delay newer ones.
+        """
         if not self._is_master():
             return
         why = await self._failure(notification)
@@ -109,7 +117,7 @@ class Notifier:
         await self._note(note)
 
     async def _repeat(self, now_ms: int) -> None:
-        """Call the callback again for what has failed."""
+        """Retry the notifications that have failed, and drop those that are older than a day."""
         for notification in failed_notifications(self._notified):
             if now_ms > notification.at_ms + _GIVEN_UP_MS:
                 log.error(
@@ -130,7 +138,7 @@ class Notifier:
         return max(0.0, self._repeat_at_s - asyncio.get_running_loop().time())
 
     async def _failure(self, notification: Notification) -> str:
-        """Call the callback, and return why that has failed; "": it has not."""
+        """Call the receiver's callback; return the reason if it fails, or "" on success."""
         now_s = asyncio.get_running_loop().time()
         if now_s < self._busy_until_s:
             return self._busy
@@ -144,7 +152,7 @@ class Notifier:
         return reason
 
     async def _note(self, changes: Notified) -> None:
-        """Note what was told; an empty text removes a note."""
+        """Save in the store which notifications were sent. An empty text removes an entry."""
         if changes:
             await self.operations.ports.store.write_notes(self.wanted.book, changes)
             self._notified = {key: text for key, text in (self._notified | changes).items() if text}

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 def operations_class() -> type[Operations]:
-    """Return the class with the reports and commands for operators.
+    """Import and return the class with the reports and commands for operators.
 
     Raises:
         UnavailableError: The installation has changed since this process started.
@@ -37,7 +37,7 @@ def operations_class() -> type[Operations]:
 
 
 def notifier_class() -> type[Notifier]:
-    """Return the class that sends notifications. It raises the same error as `operations_class`."""
+    """Import and return the class that sends notifications; it fails as `operations_class` does."""
     _load("peerupgrade.runtime.notifier")
     from peerupgrade.runtime.notifier import Notifier
 
@@ -45,7 +45,7 @@ def notifier_class() -> type[Notifier]:
 
 
 def server_class() -> type[HttpServer]:
-    """Return the HTTP server's class. It raises the same error as `operations_class`.
+    """Import and return the HTTP server's class; it fails as `operations_class` does.
 
     The first call takes a few tenths of a second, so an application makes it in a thread.
     """

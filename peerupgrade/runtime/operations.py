@@ -1,4 +1,4 @@
-"""Cluster state and commands for operators; the HTTP API is built on it."""
+"""The reports and commands that a node offers to operators. The HTTP API is built on them."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ from peerupgrade.wording.secrecy import masked
 _STORE_TIMEOUT_S = 1.5
 _REPORT_INTERVAL_S = 1.0
 _COMMAND_ATTEMPTS = 10
-_HINTED_MAX = 5  # nodes
+_HINTED_MAX = 5  # the most nodes that a hint names
 # A node that becomes master, or starts again in its upgrade, opens further connections.
 _NEED_CONNECTIONS = (
     rollout_reasons.handover.code,
@@ -87,12 +87,13 @@ _NEED_CONNECTIONS = (
 
 @dataclass(slots=True, kw_only=True)
 class Operations:
-    """What operators can see and do at one node; implements `api.view.NodeView`.
+    """The reports and commands that one node offers to operators.
+
+    It implements `api.node_view.NodeView`.
 
     Attributes:
-        cluster: name of the cluster.
-        links: one for each lock server; the first is the store.
-        receivers: of notifications.
+        links: One link for each lock server, beginning with the store.
+        receivers: The receivers of notifications.
     """
 
     cluster: str
@@ -111,7 +112,7 @@ class Operations:
 
     @property
     def scheme(self) -> Scheme:
-        """Version scheme of the cluster."""
+        """The rules by which the cluster parses and compares versions."""
         return self.versions.scheme
 
     @property
@@ -129,7 +130,7 @@ class Operations:
         return not self.driver.stopped.is_set()
 
     def gossip(self) -> GossipView | None:
-        """Return the state of gossip; None if the node does not gossip."""
+        """Return which nodes this node can reach by gossip, or None if it does not gossip."""
         gossip = self.core.gossip
         return None if gossip is None else observe(self._name, gossip, self.ports.clock.now_s())
 
@@ -139,11 +140,14 @@ class Operations:
         return None if transport is None else transport.traffic
 
     def measurements(self) -> tuple[Measurements, int]:
-        """Return what the node has measured, and the number of guarded operations."""
+        """Return the node's metrics, and how many guarded requests or jobs are running."""
         return self.application.measured, self.application.guards.count
 
     async def report(self) -> ClusterReport:
-        """Read the cluster from the store; if it does not answer in time, use the last snapshot."""
+        """Read the cluster's state from the store, and work out what blocks an upgrade.
+
+        If the store does not answer in time, the report shows the last known state.
+        """
         # A record that arrives during the read can react to changes that the snapshot lacks.
         record = self.core.membership.newest_record
         snapshot, failure = await self._read_store()
@@ -153,14 +157,16 @@ class Operations:
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         shown = _with_record(self._last_snapshot, record)
         report = self._report(shown, failure, live, as_of_ms, self._store_now_ms())
-        if failure is None and any(one.code in _NEED_CONNECTIONS for one in report.blockers):
+        if failure is None and any(
+            blocker.code in _NEED_CONNECTIONS for blocker in report.blockers
+        ):
             failure = await self._refusal_of_new_connections()
             if failure is not None:
                 return self._report(shown, failure, live, as_of_ms, self._store_now_ms())
         return report
 
     async def _refusal_of_new_connections(self) -> replies.Failed | None:
-        """Return why a store that serves its open connections takes no more, as at `maxclients`."""
+        """Try a new connection to the store; return its refusal, as at `maxclients`, or None."""
         if not self.links:
             return None
         try:
@@ -172,7 +178,7 @@ class Operations:
         return None
 
     def cached_report(self) -> ClusterReport:
-        """Report without asking the store.
+        """Report on the cluster from what this node already knows, without asking the store.
 
         Only the master knows the members. Other nodes have no snapshot, and report only their own
         blockers.
@@ -186,7 +192,10 @@ class Operations:
         return self._report(shown, failure or self.driver.store_refusal, live, now_ms, now_ms)
 
     async def follow(self) -> AsyncGenerator[ClusterReport]:
-        """Yield a report once a second; the store is not asked while nothing changes."""
+        """Yield a report on the cluster once a second.
+
+        The store is not asked while nothing changes.
+        """
         copy, clock = StoreCopy(self._last_snapshot), self.ports.clock
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         listening = asyncio.create_task(self.ports.bus.listen(copy.receive, members=True))
@@ -210,7 +219,7 @@ class Operations:
             listening.cancel()
 
     def _store_now_ms(self) -> int:
-        """Estimate the store's clock from its last snapshot, or use this machine's."""
+        """Estimate the time on the store's clock from its last reply, or else use local time."""
         now_ms, last = unix_ms(), self._last_snapshot
         return now_ms if last is None else last.now_ms + now_ms - self._last_snapshot_at_ms
 
@@ -228,28 +237,38 @@ class Operations:
             if not self.core.config.joins:
                 blockers = _for_visitor(blockers, snapshot)
             unreachable = gossip.unreachable if gossip is not None else ()
-            found = find_blockers(snapshot, now_ms, unreachable)
+            cluster_blockers = find_blockers(snapshot, now_ms, unreachable)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
-                found = [one for one in found if one.code is not cluster_reasons.forming.code]
-            is_forming = any(one.code is cluster_reasons.forming.code for one in found)
+                cluster_blockers = [
+                    blocker
+                    for blocker in cluster_blockers
+                    if blocker.code is not cluster_reasons.forming.code
+                ]
+            is_forming = any(
+                blocker.code is cluster_reasons.forming.code for blocker in cluster_blockers
+            )
             if is_forming and self.core.membership.rule == Rule.FORMING:  # the same cause
-                blockers = [one for one in blockers if one.code is not suspended.code]
+                blockers = [blocker for blocker in blockers if blocker.code is not suspended.code]
             if gossip is not None:
-                found = with_unreachable_members(found, snapshot, gossip, now_ms)
+                cluster_blockers = with_unreachable_members(
+                    cluster_blockers, snapshot, gossip, now_ms
+                )
             blockers = merge_blockers(
-                with_lease_evidence(found, snapshot, now_ms),
+                with_lease_evidence(cluster_blockers, snapshot, now_ms),
                 blockers,
                 is_in_turn=self._is_in_turn(snapshot),
             )
         if gossip is not None:
             blockers = with_gossip_evidence(blockers, gossip)
-        alive = {one.subject for one in blockers if gossip and gossip.is_alive(one.subject)}
+        alive = {
+            blocker.subject for blocker in blockers if gossip and gossip.is_alive(blocker.subject)
+        }
         blockers = without_false_comfort(without_false_alarms(blockers, now_ms, alive))
         note = masked(_store_note(failure, live))
         return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms)
 
     def _is_in_turn(self, snapshot: Snapshot) -> bool:
-        """True if this node does not operate because a rollout has drained it."""
+        """True if this node is out of service because a rollout is upgrading it."""
         status, record = self.status(), snapshot.record
         rollout = record.rollout if record is not None else None
         has_turn = rollout is not None and rollout.turn_of(status.name) is not None
@@ -258,7 +277,7 @@ class Operations:
     def _local_blockers(
         self, failure: replies.Failed | None, live: bool, now_ms: int
     ) -> list[Blocker]:
-        """Find the blockers that only this node can know."""
+        """Find the obstacles to an upgrade that only this node can see, such as a lost store."""
         now_s = self.ports.clock.now_s()
         since_s = None if failure is None else (self._store_failing_since_s or now_s)
         self._store_failing_since_s = since_s
@@ -270,7 +289,10 @@ class Operations:
         return local_blockers(status, now_ms, live, refusal, lock_failures)
 
     async def _read_store(self) -> tuple[Snapshot | None, replies.Failed | None]:
-        """Read a snapshot, and why the store fails; it may still answer reads."""
+        """Read the cluster's state, and return it together with the store's failure, if any.
+
+        Both can be present, because a store that refuses writes may still answer reads.
+        """
         store = self.ports.store
         try:
             async with asyncio.timeout(_STORE_TIMEOUT_S):
@@ -285,17 +307,18 @@ class Operations:
         return None, reply
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the history, newest first.
+        """Return the newest `count` entries of the cluster's history, newest first.
 
         Raises:
-            UnavailableError: the store does not answer.
+            UnavailableError: The store does not answer.
         """
         return await self.ports.store.history(count)
 
     async def wait_newer(self, revision: int, timeout_s: float) -> ClusterRecord | None:
-        """Wait for a record newer than `revision`; return the newest one that the node has saved.
+        """Wait up to `timeout_s` until the cluster's state has a revision above `revision`.
 
-        Before that, the node does not apply it.
+        Return the newest cluster record that the node has saved, even after a timeout. A record
+        that is not saved yet does not count, because the node does not act on it.
         """
 
         def is_newer() -> bool:
@@ -306,11 +329,11 @@ class Operations:
         return self.core.membership.record
 
     def events(self) -> AsyncGenerator[NodeEvent]:
-        """Yield events from now on; a slow reader loses the oldest ones."""
+        """Return an iterator over the node's future events. A slow reader loses the oldest."""
         return self.event_log.listen()
 
     async def doctor(self) -> list[Finding]:
-        """Check what this node depends on."""
+        """Check the servers, keys and clocks that this node depends on."""
         await import_in_thread("peerupgrade.runtime.doctor")
         from peerupgrade.runtime.doctor import examine
 
@@ -318,66 +341,69 @@ class Operations:
         return await examine(self.links, self.ports.store, self.cluster, partitions)
 
     async def refused_notifications(self) -> list[str]:
-        """Return why receivers have not accepted notifications, in their own words."""
+        """Return the error text of each notification that its receiver has not accepted."""
         try:
             return await read_refusals(self.ports.store)
         except PeerUpgradeError:
-            return []  # why says that the store does not answer
+            return []  # `peerupgrade why` reports that the store does not answer
 
     # --- commands ---------------------------------------------------------------------------------
 
     async def notify(self, text: str, by: str) -> dict[str, str]:
-        """Send a test message, and return why each receiver has refused it; "": it has not."""
+        """Send each receiver a test notification; return each one's error, or "" on success."""
         now_ms = self._store_now_ms()
         message = Notification(id=f"test {now_ms}", event="test", text=text, by=by, at_ms=now_ms)
-        failed = {one.name: await why_not_told(one, message) for one in self.receivers}
+        failed = {
+            receiver.name: await why_not_told(receiver, message) for receiver in self.receivers
+        }
         return {
             name: "" if error is None else failure_text(error) for name, error in failed.items()
         }
 
     async def raises(self) -> list[RaiseTimeline]:
-        """Return the times of the latest raises, newest first.
+        """Return how long the latest rises of the acting version took, newest first.
 
         Raises:
-            UnavailableError: the store does not answer.
+            UnavailableError: The store does not answer.
         """
         return await read_raises(self.ports.store)
 
     def output(self, newer_than: int, count: int) -> Sequence[OutputLine]:
-        """Return up to `count` lines of output, oldest first: newer than an id, or the last ones.
+        """Return up to `count` lines that the agent's program and upgrade steps have printed.
 
-        They are from the program and the steps of an agent; a node in a program has none.
+        The result has the lines after the id `newer_than`, or else the last ones, oldest first. A
+        node that is embedded in a program has no output.
         """
         return self.application.output(newer_than, count)
 
     async def lowest_supported_by(self, version: str) -> str:
-        """Return the lowest version that a release supports; "" if this node has no way to tell.
+        """Return the oldest version that a release supports, or "" if this node cannot tell.
 
         Raises:
-            ConfigError: its command for that has failed.
+            ConfigError: The agent's command that answers this question has failed.
         """
         ask = self.application.lowest_supported_by
         return "" if ask is None else await ask(version)
 
     async def failing_commands(self, version: str) -> Mapping[str, Sequence[ConfigError]]:
-        """Return why commands cannot run in an upgrade, by the names of their nodes.
+        """Return, by node, the errors of commands that could not run in an upgrade to `version`.
 
         Raises:
-            UnavailableError: the store does not answer.
+            UnavailableError: The store does not answer.
         """
         reported = await read_failing_commands(self.ports.store)
         return {**reported, self._name: tuple(self.application.look_up(version))}
 
     async def submit(self, request: OperatorRequest | Resolve) -> replies.Reply:
-        """Submit a change to the store.
+        """Send an operator's request, such as a hold or an exclusion, to the store.
 
         Returns:
-            `Done`, or `Resolved`; any other reply is raised as an error.
+            `Done` or `Resolved`. Any other reply is raised as an error.
 
         Raises:
-            UnknownMemberError: there is no member of this name.
-            RefusedError: a rule forbids it.
-            UnavailableError: the store did not answer; the change may have been made.
+            UnknownMemberError: There is no member of this name.
+            RefusedError: A rule forbids the request.
+            UnavailableError: The store did not answer; the change may have been made.
         """
         return self._accepted(request, await self.ports.store.call(request))
 
@@ -385,9 +411,9 @@ class Operations:
         """Start a rollout or a downgrade, or control the rollout in progress.
 
         Raises:
-            UnknownMemberError: there is no member of this name.
-            RefusedError: it is not possible in the current state.
-            UnavailableError: as for `submit`.
+            UnknownMemberError: There is no member of this name.
+            RefusedError: The command is not possible in the current state.
+            UnavailableError: The store did not answer; the change may have been made.
         """
         for _ in range(_COMMAND_ATTEMPTS):  # the master may change the record at the same time
             snapshot = await self._snapshot()
@@ -406,7 +432,7 @@ class Operations:
         return reply.snapshot
 
     def _accepted(self, request: OperatorRequest | Resolve, reply: replies.Reply) -> replies.Reply:
-        """Return the reply if the change was made; otherwise raise the reason."""
+        """Return the store's reply if the change was made, or else raise the matching error."""
         config = self.core.membership.config
         match reply:
             case replies.Done() | replies.Resolved():
@@ -431,31 +457,31 @@ class Operations:
                 raise unverified_error()
 
     async def exclude(self, name: str, by: str, reason: str, confirm_stopped: bool) -> None:
-        """Remove a member.
+        """Remove a member, so that the cluster no longer waits for it.
 
         Raises:
-            UnknownMemberError: there is no member of this name.
-            RefusedError, UnavailableError: as for `submit`.
+            UnknownMemberError: There is no member of this name.
+            RefusedError, UnavailableError: These are raised as in `submit`.
         """
         snapshot = await self._snapshot()
-        # It can be excluded already, but not in every partition.
+        # The member may already be excluded, but not yet in every partition of the shared data.
         known = snapshot.members.get(name) or snapshot.excluded.get(name)
         if known is None:
             raise UnknownMemberError(name)
         await self.submit(Exclude(name, by, reason, confirm_stopped, known.incarnation))
 
     async def resign(self) -> bool:
-        """Hand mastership over to another node; return False if this node is not the master."""
+        """Hand the master role to another node; return False if this node is not the master."""
         if not self.core.mastership.holding:
             return False
         self.driver.feed(Resign())
         return True
 
     async def set_away(self, away: bool) -> None:
-        """Stop serving and wait for running operations, or serve again.
+        """Take the node out of service and wait for its operations, or put it back in service.
 
         Raises:
-            RefusedError: the node is out of service for its upgrade.
+            RefusedError: The node is out of service for its upgrade.
         """
         if not away and self.core.membership.is_in_upgrade:
             raise RefusedError(
@@ -469,22 +495,27 @@ class Operations:
     # --- rehearsal --------------------------------------------------------------------------------
 
     async def rehearse(self, version: str, sample: int = 1000) -> list[Rehearsal]:
-        """Convert a sample of each collection to the format of `version`, without writing.
+        """Try converting a sample of the shared data to `version`, without writing anything.
 
         Raises:
-            RefusedError: this node lacks the codecs; the hint names nodes that have them.
-            UnavailableError: the store does not answer.
-            VersionError: the version cannot be read.
+            RefusedError: This node lacks the conversion functions. The hint names nodes that have
+                them.
+            UnavailableError: The store does not answer.
+            VersionError: The version cannot be read.
         """
         wanted, report = self.scheme.parse(version), await self.report()
         if not report.live or report.snapshot is None:
             raise UnavailableError("the records cannot be read", hint=report.note)
-        stored, parts = report.snapshot.whole_collections, report.snapshot.parts
-        missing = [name for name, one in stored.items() if one.counts and not self._can_read(name)]
+        stored, views = report.snapshot.whole_collections, report.snapshot.parts
+        missing = [
+            name
+            for name, collection in stored.items()
+            if collection.counts and not self._can_read(name)
+        ]
         if missing or self.core.membership.config.installed < wanted:
             raise self._no_codecs(wanted, missing, report.snapshot)
         return [
-            await rehearse(formats, self.ports.store, wanted, parts[name], sample)
+            await rehearse(formats, self.ports.store, wanted, views[name], sample)
             for name, formats in sorted(self.application.formats.items())
             if name in stored
         ]
@@ -513,22 +544,26 @@ class Operations:
 
 
 def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
-    """Correct the blockers of a node that cannot be master, and may be the only one that runs.
+    """Adjust the blocker "no master" for the temporary node of a command, which cannot be master.
 
-    A cluster without members, such as a service that is scaled to zero, needs no master.
+    It may be the only node that runs. A cluster without members, such as a service that is scaled
+    to zero, needs no master.
     """
     corrected = []
-    for one in own:
-        if one.code is not node_reasons.no_master.code:
-            corrected.append(one)
+    for blocker in own:
+        if blocker.code is not node_reasons.no_master.code:
+            corrected.append(blocker)
         elif snapshot.members:
-            action = f"if no node runs, start one; otherwise {one.action}"
-            corrected.append(replace(one, action=action))
+            action = f"if no node runs, start one; otherwise {blocker.action}"
+            corrected.append(replace(blocker, action=action))
     return corrected
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:
-    """Put the node's record into a snapshot if it is newer, so that all of an answer shows it."""
+    """Return the snapshot with the node's own copy of the cluster record, if that is newer.
+
+    All parts of an answer then show the same state.
+    """
     if snapshot is None or record is None or not is_same_and_newer(record, snapshot.record):
         return snapshot
     return snapshot.updated(record=record)

@@ -1,4 +1,4 @@
-"""Notices a fork without a system call.
+"""Lets a process notice that it was forked, without the cost of a system call.
 
 A forked process inherits a node that no longer runs, so every gate and every request must check
 which process it is in. `os.getpid` can take ten times as long as all the rest of a gate. Instead,

@@ -1,4 +1,4 @@
-"""Keeps the times of the latest raises in the store, so that every node can show them."""
+"""Keeps in the store how long the latest rises of the acting version took, for any node to show."""
 
 from __future__ import annotations
 
@@ -26,11 +26,9 @@ _KEPT = 20
 
 
 class RaiseLog:
-    """The log of one node, which writes it only as master.
+    """Times each rise of the acting version while this node is master, and saves the result.
 
-    Args:
-        store: keeps it.
-        spawn: starts a task that ends with the node.
+    `spawn` starts a task that ends with the node.
     """
 
     def __init__(self, store: Store, spawn: Callable[[Coroutine[Any, Any, None]], object]) -> None:
@@ -39,7 +37,7 @@ class RaiseLog:
         self._watch = RaiseWatch()
 
     def receive(self, now_s: float, message: Broadcast) -> None:
-        """Learn from what the store broadcasts."""
+        """Update the timing from a broadcast of the store, and save it once a rise is complete."""
         if isinstance(message, RecordChanged):
             completed = self._watch.record_changed(now_s, message.record)
             if completed is not None:
@@ -62,10 +60,10 @@ class RaiseLog:
 
 
 async def read_raises(store: Store) -> list[RaiseTimeline]:
-    """Return the latest raises, newest first.
+    """Return the timings of the latest rises of the acting version, newest first.
 
     Raises:
-        UnavailableError: the store does not answer.
+        UnavailableError: The store does not answer.
     """
     kept = await store.read_notes(BOOK)
     newest_first = sorted(kept, key=int, reverse=True)

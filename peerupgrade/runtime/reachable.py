@@ -1,4 +1,4 @@
-"""Starts a node so that commands can reach it while it waits to operate."""
+"""Starts a node so that operators can reach it over HTTP while it still waits for admission."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class _Node(Protocol):
-    """The part of `Node` that is needed here; that class itself uses this module."""
+    """The methods of `Node` that are needed here. Importing that class would create a cycle."""
 
     async def start(self) -> None: ...
     async def serve(self) -> str: ...
@@ -17,7 +17,7 @@ class _Node(Protocol):
 
 
 async def start_reachable(node: _Node) -> None:
-    """Start a node, serve its HTTP interface, and only then wait until it operates.
+    """Start a node, serve its HTTP interface, and only then wait until the cluster admits it.
 
     In this order, `peerupgrade why` can say what the node waits for. If the start fails or is
     cancelled, the node is stopped again.
@@ -33,7 +33,7 @@ async def start_reachable(node: _Node) -> None:
 
 @asynccontextmanager
 async def running_reachable(node: _Node) -> AsyncIterator[None]:
-    """Run a node as `async with node` does, but start it with `start_reachable`."""
+    """Run a node during an `async with` block, with its HTTP interface served from the start."""
     await start_reachable(node)
     try:
         yield

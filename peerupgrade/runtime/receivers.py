@@ -1,4 +1,4 @@
-"""Receivers of notifications."""
+"""Describes the receivers of notifications for operators, and calls them."""
 
 from __future__ import annotations
 
@@ -26,17 +26,18 @@ _CALL_MAX_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Notifying:
-    """How a program wants to be told.
+    """A receiver of notifications: its callback, and the events that it wants to hear about.
 
     Attributes:
-        callback: called on the master; it is called again later if it fails or takes a minute.
-        events: kinds of notifications.
-        blocked_s: how long something must hold the upgrade before it is told.
-        book: where masters note what was told, one of `BOOKS`; each receiver needs its own.
-        name: of the receiver, for operators.
+        callback: The function that the master calls. It is called again later if it fails or takes
+            a minute.
+        blocked_s: How long something must hold back the upgrade before it is reported.
+        book: The place in the store, one of `BOOKS`, where masters note what was sent. Each
+            receiver needs its own.
+        name: The name of the receiver that operators see.
 
     Raises:
-        ConfigError: the callback is not a function, or there is no such event.
+        ConfigError: The callback is not a function, or there is no such event.
     """
 
     callback: OnNotification
@@ -67,7 +68,7 @@ class ReceiverError(UnavailableError):
 
 
 async def why_not_told(wanted: Notifying, notification: Notification) -> Exception | None:
-    """Call a receiver, and return why that has failed; None: it has not."""
+    """Send a notification to a receiver; return the exception if that fails, or else None."""
     try:
         async with asyncio.timeout(_CALL_MAX_S):
             await call(wanted.callback, notification)
@@ -77,14 +78,14 @@ async def why_not_told(wanted: Notifying, notification: Notification) -> Excepti
 
 
 def failure_text(error: Exception) -> str:
-    """Describe why a receiver was not told, without secrets."""
+    """Describe the error of a failed notification, with its secrets masked."""
     return masked(str(error)) or type(error).__name__
 
 
 async def read_refusals(store: Store) -> list[str]:
-    """Return why receivers have not accepted notifications, in their own words.
+    """Return the error text of each notification that its receiver has not accepted.
 
     Raises:
-        UnavailableError: the store does not answer.
+        UnavailableError: The store does not answer.
     """
     return [why for book in BOOKS for why in refusals(await store.read_notes(book))]

@@ -28,12 +28,12 @@ _PUBLISH_S = 5.0  # between two checks that commands can find the node
 
 @dataclass(frozen=True, slots=True)
 class Listening:
-    """A running server.
+    """The addresses and access tokens of a node's running HTTP server.
 
     Attributes:
-        url: for this machine.
-        address: for other nodes.
-        tokens: that the server accepts, the node's own first.
+        url: The URL for clients on this machine.
+        address: The URL for other nodes.
+        tokens: The tokens that the server accepts, beginning with the node's own.
     """
 
     url: str
@@ -41,10 +41,10 @@ class Listening:
     tokens: list[Token]
 
     def change_tokens(self, settings: Settings) -> None:
-        """Accept other tokens from now on.
+        """Replace the access tokens that the server accepts by those that the settings name.
 
         Raises:
-            ConfigError: their file cannot be used; nothing has changed.
+            ConfigError: The file of tokens cannot be used. Nothing has changed then.
         """
         self.tokens[:] = read_access(settings, self.tokens[:1])
         if not settings.ephemeral:
@@ -52,14 +52,15 @@ class Listening:
 
 
 def read_access(settings: Settings, generated: list[Token] | None = None) -> list[Token]:
-    """Return the node's own token, if it has one, and those in the file of tokens.
+    """Return the tokens for the HTTP API: the node's own, if any, and those in its token file.
 
     Args:
-        settings: settings of the node; `listen` must not be empty.
-        generated: the own token to keep if the settings have none. Default: a new one.
+        settings: The node's settings, in which `listen` must not be empty.
+        generated: An earlier generated token to keep if the settings have none. By default a new
+            one is generated.
 
     Raises:
-        ConfigError: the file cannot be used.
+        ConfigError: The file cannot be used.
     """
     host, _ = split_address(settings.listen)
     own: list[Token] = []
@@ -71,10 +72,10 @@ def read_access(settings: Settings, generated: list[Token] | None = None) -> lis
 
 
 def read_certificate(settings: Settings) -> ServerCertificate | None:
-    """Load the certificate; None without TLS.
+    """Load the TLS certificate of the node's HTTP server, or return None if it has none.
 
     Raises:
-        ConfigError: a file of it cannot be used.
+        ConfigError: The file of the certificate, its key or the client authorities cannot be used.
     """
     if not settings.certificate:
         return None
@@ -85,7 +86,7 @@ def read_certificate(settings: Settings) -> ServerCertificate | None:
 async def serve(
     settings: Settings, view: Callable[[], NodeView], stack: AsyncExitStack, *, on_demand: bool
 ) -> Listening:
-    """Serve the API until the stack is closed.
+    """Serve a node's HTTP API until `stack` is closed.
 
     Args:
         settings: The node's settings; `listen` must not be empty.
@@ -95,7 +96,7 @@ async def serve(
             tokens and the certificate are always checked at once.
 
     Raises:
-        ConfigError: the address cannot be used.
+        ConfigError: The address cannot be used.
     """
     tokens, certificate = read_access(settings), read_certificate(settings)
     listener = await open_listener(settings.listen)
@@ -119,8 +120,8 @@ async def serve(
     if not settings.ephemeral:  # it writes no file
         await published.enter_async_context(_published(settings, url, tokens))
     host, _ = split_address(settings.listen)
-    parts = urlsplit(url)
-    public = f"{parts.scheme}://{socket.getfqdn()}:{parts.port}"
+    split_url = urlsplit(url)
+    public = f"{split_url.scheme}://{socket.getfqdn()}:{split_url.port}"
     return Listening(url, public if is_wildcard(host) else url, tokens)
 
 
@@ -139,13 +140,16 @@ async def _start_on_demand(
 
 
 def _publish(settings: Settings, url: str, tokens: list[Token]) -> Path | None:
-    own = next((one.secret.decode() for one in tokens if not one.name), "")
+    own = next((token.secret.decode() for token in tokens if not token.name), "")
     return publish(settings.cluster, settings.name, url, own, settings.certificate)
 
 
 @asynccontextmanager
 async def _published(settings: Settings, url: str, tokens: list[Token]) -> AsyncIterator[None]:
-    """Let commands find the node, also after a logout or a cleaner has removed its file."""
+    """Keep a file in place by which commands on this machine find the node.
+
+    The file is written again if a logout or a cleanup job has removed it.
+    """
     path = _publish(settings, url, tokens)
 
     async def publish_again() -> None:

@@ -1,9 +1,10 @@
-"""The startup of an application under a framework, during which its node holds raises back (R33).
+"""Keeps the acting version from rising while an application is still starting up (R33).
 
 A release that fails in its own startup must not raise the acting version, or the previous release
 could not return. But an application may wait for the new version in its startup, and would then
-wait for itself. So waiting counts as the end of the startup, and so does polling a closed gate.
-A wait for an `on_acting` callback cannot be seen, so there the startup ends after a while.
+wait for itself. So waiting counts as the end of the startup, and so does polling a closed gate. A
+wait for an `on_acting` callback cannot be detected, so the startup of an application with such a
+callback ends after a time limit.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ _CALLBACK_WAIT_S = 20.0
 
 
 class Startup:
-    """One startup. `feed` gives an input to the node, and `now_s` reads its clock."""
+    """Tracks one startup of an application, during which the acting version must not rise.
+
+    `feed` gives an input to the node, and `now_s` reads its clock.
+    """
 
     def __init__(self, feed: Callable[[Input], None], now_s: Callable[[], float]) -> None:
         self._feed, self._now_s = feed, now_s
@@ -26,13 +30,16 @@ class Startup:
         self.is_over = False
 
     def end(self) -> None:
-        """Let the node count for a raise from now on."""
+        """Report that the application has started, so that the acting version may rise."""
         if not self.is_over:
             self.is_over = True
             self._feed(ProgramChanged(ProgramState.STARTED))
 
     def note_poll(self) -> None:
-        """Note that the application has asked for its own version, which is not active yet."""
+        """Count a question for a version that is not active yet, and end the startup on a loop.
+
+        An application that keeps asking is waiting for that version, which its startup holds back.
+        """
         self._polls += 1
         if self._polls == 1:
             self._first_poll_s = self._now_s()
@@ -40,7 +47,10 @@ class Startup:
             self.end()
 
     async def limit(self, operates: Callable[[], Awaitable[None]]) -> None:
-        """End a startup that may be waiting for a callback; `operates` waits for the admission."""
+        """End the startup some time after the node's admission, which `operates` waits for.
+
+        The application may be waiting for an `on_acting` callback, which cannot be detected.
+        """
         await operates()
         await asyncio.sleep(_CALLBACK_WAIT_S)
         self.end()

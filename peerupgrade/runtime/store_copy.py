@@ -21,10 +21,10 @@ _POLL_S = 2.0  # between reads of what is not broadcast: progress of data and ho
 
 @dataclass(slots=True)
 class StoreCopy:
-    """The copy.
+    """A local copy of the cluster's state in the store, which broadcasts keep up to date.
 
     Theory of operation: the node reads the store once. Then it follows the members' channel, as the
-    master does, and reads again only when it has missed a message. So watching a cluster that rests
+    master does, and reads again only when it has missed a message. So watching an idle cluster
     costs the store nothing.
     """
 
@@ -34,7 +34,7 @@ class StoreCopy:
     _is_stale: bool = True
 
     def receive(self, message: Broadcast) -> None:
-        """Apply a message from the members' channel."""
+        """Update the copy from a broadcast about a member."""
         match message:
             case Subscribed():
                 self._is_stale = True
@@ -54,18 +54,18 @@ class StoreCopy:
             self.snapshot = changed or self.snapshot
 
     def receive_record(self, record: ClusterRecord | None) -> None:
-        """Apply the newest cluster record that the node knows."""
+        """Update the copy with the newest cluster record that the node knows."""
         if record is None or self.snapshot is None:
             return
         if record.identity != self.snapshot.identity:
             self._is_stale = True
         elif is_newer(record, self.snapshot.record):
-            has_slots = record.rollout is not None  # those are not broadcast
+            has_slots = record.rollout is not None  # a rollout changes slots without a broadcast
             self.snapshot = self.snapshot.updated(record=record)
             self._is_stale = self._is_stale or has_slots
 
     def must_read(self, now_s: float, store_now_ms: int) -> bool:
-        """True if the copy may be outdated."""
+        """Return True if the copy may be outdated, so that the store must be read again."""
         if self.snapshot is None or self._is_stale:
             return True
         if now_s < self._read_at_s + _POLL_S:
@@ -75,11 +75,14 @@ class StoreCopy:
         return has_ended or is_data_pending(self.snapshot) or _has_job(self.snapshot.record)
 
     def begin_read(self) -> None:
-        """Note that the store is asked now."""
+        """Note that a read of the store begins, so that broadcasts are kept until it has ended."""
         self._later, self._is_stale = [], False
 
     def read(self, now_s: float, snapshot: Snapshot | None) -> None:
-        """Take over the store's reply, and what was broadcast in the meantime; None: no reply."""
+        """Replace the copy with a new snapshot, then apply the broadcasts from during the read.
+
+        Pass None if the read has failed.
+        """
         later, self._later = self._later or (), None
         if snapshot is None:
             self._is_stale = True

@@ -1,4 +1,4 @@
-"""Reads versions in the scheme of the node's settings."""
+"""Parses versions by the version scheme that the node's settings name."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ _log = logging.getLogger("peerupgrade")
 
 
 def read_scheme(settings: Mapping[str, Any]) -> Scheme:
-    """Make the version scheme that settings name, and read its list.
+    """Build the version scheme that the settings name, reading its list of versions if needed.
 
     Args:
-        settings: `changes`, `version_scheme` and `version_list`, if they are given.
+        settings: A mapping with `changes`, `version_scheme` and `version_list`, if they are given.
 
     Raises:
-        ConfigError: the scheme is unknown, or its list cannot be read.
+        ConfigError: The scheme is unknown, or its list cannot be read.
     """
     if "changes" in settings:
         return Scheme(LIST, tuple(settings["changes"]), are_changes=True)
@@ -47,10 +47,12 @@ def _listed(path: str) -> tuple[str, ...]:
 
 
 def supported(scheme: Scheme, installed: str, lowest: str) -> tuple[Version, Version]:
-    """Return the installed and the lowest supported version; `changes` imply both.
+    """Parse a node's installed version and the oldest version that it supports.
+
+    If the versions are named `changes`, the two default to the last and the first change.
 
     Raises:
-        VersionError: one of them is invalid, or the lowest is above the installed one.
+        VersionError: A version is invalid, or the lowest is above the installed one.
     """
     if scheme.are_changes:
         oldest, newest = scheme.ends
@@ -59,13 +61,13 @@ def supported(scheme: Scheme, installed: str, lowest: str) -> tuple[Version, Ver
 
 
 class VersionReader:
-    """Reads the versions of one node.
+    """Parses the versions of one node, by the version scheme of its settings.
 
     Attributes:
-        scheme: current version scheme; its list may grow.
+        scheme: The current version scheme. Its list of versions may grow.
 
     Raises:
-        ConfigError: as for `read_scheme`.
+        ConfigError: The scheme is unknown, or its list cannot be read.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -78,10 +80,12 @@ class VersionReader:
         self.scheme = self._read()
 
     def installed(self, installed: str, lowest: str) -> InstalledChanged:
-        """Read the installed and the lowest supported version; the version list is read again.
+        """Parse a newly installed and a lowest supported version into an input for the core.
+
+        The file with the list of versions is read again first.
 
         Raises:
-            ConfigError: the versions cannot be read, or contradict each other, or the list has
+            ConfigError: The versions cannot be read, or contradict each other, or the list has
                 changed other than at its end.
         """
         scheme = self._read()

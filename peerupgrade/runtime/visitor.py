@@ -1,7 +1,7 @@
-"""A node for commands that are given a store instead of a running node.
+"""A temporary node for commands that are given the URL of a store instead of a running node.
 
 It follows the cluster and serves the HTTP API on loopback, so every command works as it does with
-any other node. It is no member, so looking at a cluster changes nothing in it.
+any other node. It is not a member, so looking at a cluster changes nothing in it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ _HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is l
 
 
 class Visitor(Node):
-    """A node that never joins. Start it with `start_in_thread`."""
+    """A temporary node through which a command looks at a cluster, without joining it.
+
+    Start it with `start_in_thread`.
+    """
 
     def __init__(self, store: str, cluster: str) -> None:
         token = secrets.token_hex(32)
@@ -34,8 +37,8 @@ class Visitor(Node):
         """Wait until the cluster and its master are known.
 
         Raises:
-            UnavailableError: the store does not answer.
-            NotFoundError: it does not have this cluster.
+            UnavailableError: The store does not answer.
+            NotFoundError: The store does not have this cluster.
         """
         core, driver = self._internals.started.core, self._internals.started.driver
         membership = core.membership
@@ -60,7 +63,10 @@ class Visitor(Node):
         return Client(served.url, self.settings.token)
 
     def caretaker(self) -> Node | None:
-        """Return an observer that can decide a downgrade; None if the cluster has a master."""
+        """Return a temporary node that can act as master to finish a downgrade.
+
+        Return None if the cluster has a master, or has no acting version yet.
+        """
         status, scheme = self.status(), self.scheme
         if status.since_heartbeat_s is not None or status.acting is None:
             return None

@@ -1,4 +1,4 @@
-"""Tells the log when a node has been waiting for a few seconds.
+"""Logs the reason when a node has been waiting for a few seconds.
 
 The notice is a warning, because Python prints those even if the program has not set up logging.
 """
@@ -14,14 +14,14 @@ from peerupgrade.core.refusals import VERSION_RULES
 
 _log = logging.getLogger("peerupgrade")
 
-PATIENCE_S = 3.0  # before a wait is told, and between two looks at its reason
-_REPEAT_S = 30.0  # before the reason is told again because it has changed
+PATIENCE_S = 3.0  # before a wait is logged, and between two checks of its reason
+_REPEAT_S = 30.0  # before a changed reason is logged
 # In other states the node operates, is down on purpose, or has ended with an error.
 _WAITING = (NodeState.STARTING, NodeState.STANDBY, NodeState.SUSPENDED)
 
 
 class WaitNotice:
-    """Logs why one node does not operate, and again only if the reason changes."""
+    """Logs why a node is not serving yet, and logs again only if the reason changes."""
 
     def __init__(self, core: NodeCore, cluster: str) -> None:
         self._core, self._cluster = core, cluster
@@ -29,15 +29,17 @@ class WaitNotice:
         self._told = ""
 
     def end(self) -> None:
-        """Note that the node does not wait, or that the log has said why in other words."""
+        """Reset the notice, because the wait is over or the log has explained it in other words."""
         self._due_s, self._told = None, ""
 
     def check(self, now_s: float) -> None:
-        """Log the reason if it is due. Call it after each input while the node does not operate."""
+        """Log why the node waits, if it has waited long enough.
+
+        Call this after each input while the node does not operate.
+        """
         membership = self._core.membership
-        is_told = membership.rule in VERSION_RULES and _log.isEnabledFor(
-            logging.INFO
-        )  # as an event
+        # A version that does not fit is already logged as an event, if the log shows those.
+        is_told = membership.rule in VERSION_RULES and _log.isEnabledFor(logging.INFO)
         if membership.state not in _WAITING or membership.is_unconfirmed or is_told:
             self.end()
         elif self._due_s is None:
@@ -51,7 +53,7 @@ class WaitNotice:
                 _log.warning("%s: %s", membership.config.id, text)
 
     def tell_awaited(self, goal: str) -> None:
-        """Log that the program has been waiting until the cluster reaches a goal."""
+        """Log that the program is still waiting for the cluster to reach `goal`."""
         membership = self._core.membership
         record = membership.newest_record
         if record is None or record.acting is None:

@@ -1,4 +1,4 @@
-"""Waiting for conditions that any input can fulfil."""
+"""Lets tasks wait for conditions, which are tested again whenever a node's state changes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from contextlib import suppress
 
 
 class Waiters:
-    """One-shot waiters on conditions. A condition that holds only for a moment counts, too."""
+    """Lets tasks wait until a condition holds. All conditions are tested at each `notify`.
+
+    A condition that holds for only one such moment ends the wait, too.
+    """
 
     def __init__(self) -> None:
         self._waiting: dict[asyncio.Future[None], Callable[[], bool]] = {}
@@ -32,7 +35,7 @@ class Waiters:
 
 
 async def finishes_within(work: Awaitable[None], timeout_s: float | None) -> bool:
-    """Wait for work to finish; return False and cancel it if it takes longer."""
+    """Await `work` and return True, or cancel it and return False after `timeout_s`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):  # `wait_for` can ignore that it was cancelled
             await work

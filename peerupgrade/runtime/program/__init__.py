@@ -1,1 +1,1 @@
-"""The code of the application: callbacks, hooks, steps, checks and guarded operations."""
+"""Runs the application's own code: its callbacks, hooks, upgrade steps and checks."""

@@ -1,4 +1,4 @@
-"""The application's code: what it has registered, and when it runs."""
+"""Holds the code that the application has registered with its node, and runs it when it is due."""
 
 from __future__ import annotations
 
@@ -71,23 +71,22 @@ ApplicationEffect: TypeAlias = (
 
 
 class Application:
-    """What the application has registered with its node.
+    """Everything that the application has registered with its node, such as callbacks and hooks.
 
     Attributes:
-        name: of the node.
-        cluster: name of its cluster.
-        switches: callbacks for a new operating version.
-        hooks: hooks that run once per upgrade, on the master.
-        turns: callbacks for the upgrade of this node in a rollout.
-        health_checks: health checks.
-        upgrade_checks: numbers that are judged after an upgrade of this node.
-        collections: shared data, by name.
-        latency: latency of the application's own data commands.
-        guards: operations in progress.
-        measured: what the node has counted and timed.
-        look_up: returns why commands of the agent cannot run in an upgrade to a version.
-        lowest_supported_by: asks an agent's command which versions a release supports.
-        output: returns lines that the agent's program and steps have printed; see `NodeView`.
+        name: The name of the node.
+        switches: The callbacks that run before the node behaves as another version.
+        hooks: The functions that the master runs once per upgrade.
+        turns: The callbacks for the steps of this node's upgrade in a rollout.
+        upgrade_checks: The measurements by which an upgrade of this node is judged.
+        collections: The collections of shared data, by name.
+        latency: The latency of the application's own requests for shared data.
+        guards: The guarded operations in progress.
+        measured: The node's metrics.
+        look_up: Returns an error for each of the agent's commands that could not run in an upgrade
+            to the given version.
+        lowest_supported_by: Asks an agent's command for the oldest version that a release supports.
+        output: Returns lines that the agent's program and steps have printed; see `NodeView`.
     """
 
     def __init__(
@@ -110,8 +109,8 @@ class Application:
 
     @property
     def formats(self) -> Mapping[str, Formats]:
-        """Formats of each collection."""
-        return {name: one.formats for name, one in self.collections.items()}
+        """The registered data formats of each collection, by the collection's name."""
+        return {name: collection.formats for name, collection in self.collections.items()}
 
 
 _PATIENCE_S, _REPEAT_S = 3.0, 60.0
@@ -119,13 +118,10 @@ _CHANGE_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
 
 
 class ApplicationRunner:
-    """Runs the application's code when the core asks for it, and feeds the results back.
+    """Runs the application's callbacks when the node's core asks, and reports their results.
 
-    Args:
-        application: the code.
-        store: for the progress of hooks.
-        feed: gives the core an input.
-        spawn: starts a task that ends with the node.
+    `feed` gives the core a result, and `spawn` starts a task that ends with the node. The progress
+    of hooks is saved in `store`.
     """
 
     def __init__(
@@ -147,7 +143,7 @@ class ApplicationRunner:
         self._stop_note = ""
 
     def perform(self, effect: ApplicationEffect) -> None:
-        """Start what an effect asks for."""
+        """Start or cancel the application code that an effect of the core names; do not wait."""
         match effect:
             case Switch():
                 self._spawn(self._switch(effect))
@@ -246,7 +242,8 @@ class ApplicationRunner:
                 self._feed(installed)
         except Exception as error:  # noqa: BLE001 - callbacks may raise anything
             _log_failure("reading the installed version", error)
-            # A node can also be drained if nobody can read the version: that is to be replaced.
+            # Only the steps that change the version fail for this. A node whose version cannot be
+            # read can still be drained, because that installation is about to be replaced.
             if outcome is not StepOutcome.FAILED and order.progress.step in _CHANGE_VERSION:
                 outcome, note = StepOutcome.FAILED, _one_line(error)
         self._feed(TurnStepEnded(order, outcome, note))
@@ -275,7 +272,7 @@ class ApplicationRunner:
             self._feed(ChecksMeasured(effect.call, samples))
 
     def _convert(self, effect: ConvertDocuments) -> None:
-        """Convert a share of records, small enough to block the loop for a few milliseconds."""
+        """Convert a batch of documents that is small enough to block the loop only briefly."""
         started_s = time.perf_counter()
         formats = self._application.collections[effect.collection].formats
         with span("convert", collection=effect.collection, records=len(effect.documents)):
@@ -287,7 +284,7 @@ class ApplicationRunner:
 
 
 def _log_failure(what: str, error: Exception) -> None:
-    """Log a failure, with a traceback unless it is a configuration error."""
+    """Log a failure, with a traceback unless it is one of peerupgrade's own errors."""
     trace = None if isinstance(error, PeerUpgradeError) else error
     log.warning("%s failed: %s", what, _one_line(error), exc_info=trace)
 

@@ -1,4 +1,4 @@
-"""Callbacks of the application: asynchronous or not, and watched for blocking the event loop."""
+"""Calls the application's callbacks, and warns if one of them blocks the event loop."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def check_callback(what: str, callback: object) -> None:
     """Check that a decorator was applied to a function.
 
     Raises:
-        ConfigError: it was not.
+        ConfigError: `callback` is not callable.
     """
     if not callable(callback):
         raise ConfigError(
@@ -62,7 +62,7 @@ class _Watch:
         self._thread: threading.Thread | None = None
 
     def begin(self, where: _Where) -> None:
-        """Watch the event loop until a callback has ended."""
+        """Start watching an event loop for blocking, because a callback begins to run in it."""
         self._running[where] = self._running.get(where, 0) + 1
         if self._thread is None:
             self._thread = threading.Thread(target=self._run, name="peerupgrade-watch", daemon=True)
@@ -82,7 +82,7 @@ class _Watch:
 
 
 def _check(loop: asyncio.AbstractEventLoop, thread: int) -> None:
-    """Ask an event loop to respond; if it is late, log where its thread is, and wait for it."""
+    """Test whether an event loop responds. If not, log its thread's stack and wait for it."""
     responded = threading.Event()
     try:
         loop.call_soon_threadsafe(responded.set)

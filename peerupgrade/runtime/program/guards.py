@@ -1,4 +1,4 @@
-"""Guarded operations in progress, and the answers of the gates inside and outside of them.
+"""Tracks guarded operations (requests and jobs that keep one version), and caches gate answers.
 
 An application pays for this code on every request. Nearly always the node is *steady*: it operates,
 and nothing is about to change that. After each input the node publishes that fact as a `Steady`, so
@@ -22,7 +22,10 @@ _ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
 
 
 class Gates(dict[str, bool]):
-    """Whether each version is active at one behaviour; an answer is computed on first use."""
+    """A cache of the answers of `is_active`, by version, for one version that a node behaves as.
+
+    Each answer is computed on first use.
+    """
 
     def __init__(self, behaviour: Behaviour, parse: Callable[[str], Version]) -> None:
         self.behaviour = behaviour
@@ -37,7 +40,7 @@ class Gates(dict[str, bool]):
 
 @dataclass(frozen=True, slots=True)
 class Steady:
-    """The state of a node that operates normally.
+    """The state of a node that operates normally, cached so that requests can check it cheaply.
 
     Attributes:
         process: The process in which the node runs. A forked process must not trust this state.
@@ -51,11 +54,14 @@ class Steady:
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """A guarded operation. Tasks that it has started may outlive it, and still refer to it.
+    """A request or job that keeps one version from its start to its end.
+
+    Tasks that it has started may outlive it, and still refer to it.
 
     Attributes:
         guards: Where the operation is counted; None once it has ended.
-        gates: The answers at its behaviour; None if the node was not steady when it began.
+        gates: The cached answers of `is_active`; None if the node was not steady when the operation
+            began.
         outer: The operation that was current when this one began.
     """
 
@@ -80,7 +86,9 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
 
 
 class Guards:
-    """Counts guarded operations, and waits until those of an older behaviour have ended (R15, R37).
+    """Tracks running requests and jobs, so that a node can wait for those of an older version.
+
+    A node confirms a new version only after they have ended (R15, R37).
 
     Args:
         loop: The node's event loop. Operations can also run in other threads.
@@ -100,17 +108,21 @@ class Guards:
 
     @property
     def current(self) -> Behaviour | None:
-        """The behaviour of the operation that the caller is part of; None outside of one."""
+        """The version that the caller's guarded operation behaves as; None outside of one."""
         operation = current_operation()
         return operation.behaviour if operation is not None and operation.guards is self else None
 
     @property
     def count(self) -> int:
-        """The number of guarded operations in progress."""
+        """The number of guarded operations (requests or jobs) in progress."""
         return len(self._operations)
 
     def begin_if_steady(self, name: str) -> Operation | None:
-        """Begin an operation if the node is steady; return None if the node itself must decide."""
+        """Begin a guarded operation on the fast path, if the node operates normally.
+
+        Return None in any other state, or inside another operation. The caller must then take the
+        slow path through the node.
+        """
         steady, outer, now_s = self.steady, current_operation(), self.now_s()
         if steady is None or now_s >= steady.until_s or steady.process != KNOWN_PROCESS_ID[0]:
             return None
@@ -127,7 +139,7 @@ class Guards:
         return operation
 
     def begin(self, behaviour: Behaviour, name: str) -> Operation:
-        """Begin an operation with a behaviour that the node has chosen."""
+        """Begin a guarded operation that keeps the given version until it ends."""
         steady = self.steady
         gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
         operation = Operation(self, behaviour, gates, name, self.now_s(), current_operation())
@@ -136,7 +148,7 @@ class Guards:
         return operation
 
     def end(self, operation: Operation) -> None:
-        """End an operation, and wake whoever waits for that."""
+        """End a guarded operation, and wake the tasks that wait for operations to end."""
         operation.guards = None
         del self._operations[operation]
         _current.set(operation.outer)  # `reset` would fail if another task ends the operation
@@ -150,11 +162,11 @@ class Guards:
                 self._loop.call_soon_threadsafe(self._changed.set)
 
     def are_drained(self, keep: Behaviour | None) -> bool:
-        """Return True if only operations with the behaviour `keep` are in progress."""
+        """Return True if all running operations behave as `keep`; for None, if none is running."""
         return all(operation.behaviour == keep for operation in tuple(self._operations))
 
     async def drained(self, keep: Behaviour | None) -> None:
-        """Wait until only operations with the behaviour `keep` are in progress."""
+        """Wait until all running operations behave as `keep`; for None, until none is running."""
         self._waiters += 1
         try:
             while not self.are_drained(keep):
@@ -164,7 +176,7 @@ class Guards:
             self._waiters -= 1
 
     def oldest(self, keep: Behaviour | None, node: str) -> str:
-        """Describe the oldest operation on `node` whose behaviour is not `keep`; "" if none."""
+        """Describe the oldest running operation that does not behave as `keep`, or return ""."""
         for operation in tuple(self._operations):
             if operation.behaviour != keep:
                 age_s = self.now_s() - operation.began_s

@@ -14,10 +14,10 @@ HealthCheck: TypeAlias = Callable[[], Awaitable[bool | None] | bool | None]
 
 
 class HealthChecks:
-    """The checks of one node. The program is healthy if all of them pass.
+    """The health checks of one node. The program is healthy if all of them pass.
 
     Attributes:
-        probing: interval and thresholds; None if there are no checks.
+        probing: The interval and thresholds; None if there are no checks.
     """
 
     def __init__(self) -> None:
@@ -25,10 +25,10 @@ class HealthChecks:
         self.probing: Probing | None = None
 
     def register(self, check: HealthCheck, probing: Probing) -> None:
-        """Add a check.
+        """Add a health check.
 
         Raises:
-            ConfigError: it is not a function, or another check has a different `probing`.
+            ConfigError: The check is not a function, or another check has a different `probing`.
         """
         check_callback("on_health", check)
         if self.probing not in (None, probing):
@@ -40,7 +40,7 @@ class HealthChecks:
         self.probing = probing
 
     async def run(self) -> str:
-        """Run all checks; return why one failed, or ""."""
+        """Run all health checks; return the reason for the first failure, or "" if all pass."""
         assert self.probing is not None
         try:
             async with asyncio.timeout(self.probing.timeout_s) as limit:

@@ -1,9 +1,10 @@
 """The application's `before` hooks and migrations: their registration, and how they run.
 
-Theory of operation: a job runs on the master, one hook after the other, each from the checkpoint in
-the store. Every checkpoint carries the epoch of the mastership, so the store rejects those of a
-former master. A hook has succeeded once the store has recorded its success; a new master continues
-with the remaining hooks.
+Theory of operation: the master runs the hooks that are due one after the other, each from its
+checkpoint in the store. Every checkpoint carries the master's epoch, a number that grows with each
+new master. It serves as a fencing token: the store rejects the checkpoints of a former master. A
+hook has succeeded once the store has recorded its success; a new master continues with the
+remaining hooks.
 """
 
 from __future__ import annotations
@@ -59,11 +60,11 @@ class StepContext(OldStepContext):
     """The argument of a function that is registered with `Node.before` or `Node.migration`.
 
     Attributes:
-        version: version that the hook was registered for.
-        name: name of the hook.
-        epoch: number of this mastership. It grows with each master, so another system that keeps
-            the highest one can refuse a master that was replaced.
-        checkpoint: last saved checkpoint, by any master; None on the first run.
+        version: The version that the hook was registered for.
+        name: The name of the hook.
+        epoch: A number that grows with each new master. Another system can use it as a fencing
+            token: if it keeps the highest epoch, it can refuse a master that was replaced.
+        checkpoint: The last checkpoint that any master has saved; None on the first run.
     """
 
     def __init__(self, progress: HookRecorder) -> None:
@@ -75,19 +76,19 @@ class StepContext(OldStepContext):
         self.checkpoint: Any = decode_json(state.checkpoint)
 
     async def save(self, checkpoint: Any, *, done: int = 0, total: int = 0) -> None:
-        """Save a checkpoint in the store. If the hook is interrupted, it continues from there.
+        """Save a checkpoint in the store, from which the hook continues if it is interrupted.
 
         Args:
-            checkpoint: any value that a collection can store. If it is a dict, operators see the
+            checkpoint: Any value that a collection can store. If it is a dict, operators see the
                 text under its key "note".
-            done: units of work that are done, shown to operators.
-            total: units of work in total; 0: unknown.
+            done: The units of work that are done, which operators see.
+            total: The units of work in total, or 0 if that is unknown.
 
         Raises:
-            RefusedError: another node has become master, or the hook is no longer due; nothing was
+            RefusedError: Another node has become master, or the hook is no longer due; nothing was
                 saved.
-            UnavailableError: the store did not answer; the checkpoint may have been saved.
-            DataError: the checkpoint is too large, or cannot be stored.
+            UnavailableError: The store did not answer; the checkpoint may have been saved.
+            DataError: The checkpoint is too large, or cannot be stored.
         """
         text = _encode(checkpoint, self.name, keeps_types=self._progress.keeps_types)
         await self._progress.save(
@@ -97,13 +98,10 @@ class StepContext(OldStepContext):
 
 
 class HookRecorder:
-    """Progress of one hook as the store records it.
+    """Saves the progress of one hook (a function that runs once per upgrade) in the store.
 
-    Args:
-        store: the shared storage area.
-        run: effect that the hook runs for.
-        state: progress so far.
-        keeps_types: whether every member can read the types of `data.types`.
+    `state` is the progress so far. `keeps_types` says whether every member can read checkpoints
+    with the extended types of `data.types`.
     """
 
     def __init__(
@@ -116,14 +114,14 @@ class HookRecorder:
 
     @property
     def epoch(self) -> int:
-        """Epoch of the mastership that runs the hook."""
+        """The epoch of the master that runs the hook: a number that grows with each master."""
         return self._run.epoch
 
     async def save(self, **changes: Any) -> None:
-        """Save changed fields.
+        """Save the hook's progress in the store, with the given fields changed.
 
         Raises:
-            RefusedError, UnavailableError: as for `StepContext.save`.
+            RefusedError, UnavailableError: These are raised as in `StepContext.save`.
         """
         # An attempt counts even without an answer: it may still reach the store.
         state = self.state = replace(self.state, number=self.state.number + 1)
@@ -147,7 +145,7 @@ class HookRecorder:
         self.state = new
 
     async def save_failure(self, error: Exception) -> None:
-        """Save an error for operators; without the store, it is only in this node's log."""
+        """Save a hook's error for operators. If the store is down, it is only in the local log."""
         with contextlib.suppress(PeerUpgradeError):
             failure = masked(f"{type(error).__name__}: {error}")
             await self.save(failure=failure[:_ERROR_CHARS_MAX])
@@ -196,7 +194,7 @@ def _encode(checkpoint: Any, name: str, *, keeps_types: bool) -> str:
 
 
 HookFunction: TypeAlias = Callable[[StepContext], Awaitable[None] | None]
-# Gets the version from which the cluster rises, too.
+# An agent's hook, which also gets the version from which the cluster rises.
 HookOfCommand: TypeAlias = Callable[[StepContext, str], Awaitable[None]]
 _Function = TypeVar("_Function", bound=HookFunction)
 
@@ -218,7 +216,7 @@ class _Hook:
 
 
 class Hooks:
-    """Hooks that the application has registered."""
+    """The application's `before` hooks and migrations, which the master runs once per upgrade."""
 
     def __init__(self, parse: Callable[[str], Version] = parse_version) -> None:
         self._parse = parse
@@ -231,13 +229,14 @@ class Hooks:
         """Make a decorator that registers a hook, by default under the name of the function.
 
         Args:
-            phase: of the hook.
-            version: release that needs it.
-            name: under which progress is stored; "": that of the function.
-            last: run it after the other hooks of its phase and version.
+            phase: Whether the hook runs before the acting version rises, or after it as a
+                migration.
+            version: The release that needs the hook.
+            name: The name under which progress is stored; "" means the name of the function.
+            last: Whether to run it after the other hooks of its phase and version.
 
         Raises:
-            ConfigError: the name cannot be used, or another hook of the version has it.
+            ConfigError: The name cannot be used, or another hook of the version has it.
         """
         parsed = self._parse(version)
 
@@ -245,7 +244,9 @@ class Hooks:
             check_callback(phase, hook)
             hook_name = name or getattr(hook, "__name__", "")
             check_name("hook", hook_name.strip("_"))
-            if any((one.version, one.name) == (parsed, hook_name) for one in self._hooks[phase]):
+            if any(
+                (other.version, other.name) == (parsed, hook_name) for other in self._hooks[phase]
+            ):
                 raise ConfigError(
                     f"{phase} {version} has two hooks with the name {hook_name!r}",
                     hint="rename one of them: progress is stored under the name",
@@ -256,19 +257,19 @@ class Hooks:
         return add
 
     def register_command(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Register an agent's hook, which runs for every version that the cluster rises to."""
+        """Register an agent's command as a hook for every version that the cluster rises to."""
         self._commands[phase] = hook
 
     @property
     def versions(self) -> Mapping[str, frozenset[Version]]:
-        """Versions that have hooks, as `steps` of `NodeConfig`."""
-        found: dict[str, frozenset[Version]] = {
+        """The versions that have hooks, by phase, as the node announces them to the cluster."""
+        by_phase: dict[str, frozenset[Version]] = {
             phase: frozenset(hook.version for hook in hooks) for phase, hooks in self._hooks.items()
         }
-        return found | {phase.command: frozenset() for phase in self._commands}
+        return by_phase | {phase.command: frozenset() for phase in self._commands}
 
     async def run(self, effect: RunHooks, store: Store) -> None:
-        """Run the unfinished hooks of a job; the first error ends the run and is raised."""
+        """Run the hooks that are due and unfinished. The first error ends the run and is raised."""
         reply = await store.call(ReadSnapshot())
         if not isinstance(reply, SnapshotRead):
             raise UnavailableError("the hooks cannot start: the store does not answer")
@@ -287,7 +288,8 @@ class Hooks:
             versions = due_hooks(reply.snapshot) if record.job == job else {job.upto}
             due += [_Hook(version, name, run, last=False) for version in versions]
         keeps_types = record is not None and record.level >= TYPES_LEVEL
-        # Otherwise in the order of their registration.
+        # The sort is stable, so hooks that are alike in this run in the order of their
+        # registration.
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
             new = HookState(job.phase, hook.version, hook.name)
             state = saved.get(new.key, new)

@@ -1,4 +1,4 @@
-"""Callbacks for a new operating version."""
+"""The `on_acting` callbacks, which run before a node begins to behave as another version."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ OnActing: TypeAlias = Callable[[str, str | None], Awaitable[None] | None]
 
 
 class SwitchCallbacks:
-    """Callbacks in the order of their registration."""
+    """The callbacks that run before a node switches versions, in the order of registration."""
 
     def __init__(self) -> None:
         self._on_acting: list[OnActing] = []
 
     @property
     def has_callbacks(self) -> bool:
-        """True if the program wants to be told of a switch."""
+        """True if the program has registered a callback for changes of the version."""
         return bool(self._on_acting)
 
     def on_acting(self, callback: OnActing) -> None:
-        """Register `callback(version, previous)`.
+        """Register `callback(version, previous)`, to be called before each change of version.
 
         Raises:
-            ConfigError: it is not a function.
+            ConfigError: The callback is not a function.
         """
         check_callback("on_acting", callback)
         self._on_acting.append(callback)
 
     async def run(self, version: Version, previous: Version | None) -> None:
-        """Run all callbacks; the first error ends the run and is raised."""
+        """Run all callbacks for a change of version. The first error ends the run and is raised."""
         for callback in self._on_acting:
             await call(callback, str(version), str(previous) if previous else None)

@@ -23,7 +23,7 @@ _OWN_STEPS = (TurnStep.LEAVE, TurnStep.RETURN)  # the node itself performs them
 
 
 def _ignore(_reason: str) -> None:
-    """Nobody is interested in what the step waits for."""
+    """Discard a step's report of what it waits for. This is the default of `report_wait`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,13 +31,13 @@ class TurnContext:
     """The argument of a callback that is registered with `Node.on_turn`.
 
     Attributes:
-        step: name of the step.
-        version: version to install on the node.
-        before: version that was installed when its upgrade started.
+        step: The name of the step.
+        version: The version to install on the node.
+        before: The version that was installed when the node's upgrade started.
         attempt: 1, or more if an operator has retried the step.
-        task: the task that the restart step should run; "" or `restart` for a plain restart.
-        report_wait: call it with what the step waits for, and with "" once it goes on. Operators
-            see the text, and the time limit of the step starts again with each call.
+        task: The task that the restart step should run; "" or `restart` for a plain restart.
+        report_wait: A function to call with what the step waits for, and with "" once it goes on.
+            Operators see the text, and the time limit of the step starts again with each call.
     """
 
     step: str
@@ -48,7 +48,7 @@ class TurnContext:
     task: str = ""
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Pickle it without `report_wait`, which works only in this process."""
+        """Pickle the context without `report_wait`, which works only in this process."""
         return type(self), (self.step, self.version, self.before, self.attempt, _ignore, self.task)
 
 
@@ -58,12 +58,9 @@ ReadInstalled: TypeAlias = Callable[[], Awaitable[tuple[str, str]]]
 
 
 def with_timeout(run: RunStep, where: str, timeout_s: float) -> RunStep:
-    """Wrap a step so that it is cancelled and fails if it takes too long.
+    """Wrap an upgrade step so that it is cancelled with a `TimeLimitError` after `timeout_s`.
 
-    Args:
-        run: the step.
-        where: name of the step in the message.
-        timeout_s: its limit.
+    `where` names the step in the error's message. Each call of `report_wait` restarts the limit.
     """
 
     async def run_within(context: TurnContext) -> str | None:
@@ -87,7 +84,9 @@ def with_timeout(run: RunStep, where: str, timeout_s: float) -> RunStep:
 
 
 class BuiltInSteps(Protocol):
-    """Object that the factory of an entry point `peerupgrade.steps` returns.
+    """The interface of a plug-in that carries out the steps of a node's upgrade.
+
+    The factory of an entry point `peerupgrade.steps` returns such an object.
 
     Every method is optional (or None) and may be asynchronous. A step fails if it raises an
     exception, or takes longer than the setting `step_timeout_s`. Results are those of the callbacks
@@ -114,7 +113,7 @@ class BuiltInSteps(Protocol):
         """Let the program receive requests again."""
 
     def is_done(self, context: TurnContext) -> Awaitable[bool | None] | bool | None:
-        """Tell whether an interrupted step was completed, as for `Node.on_turn`."""
+        """Tell whether an interrupted step was completed; None lets an operator decide."""
 
     def installed(self) -> Awaitable[str] | str:
         """Return the installed version. Called at the start, on SIGHUP and after each step."""
@@ -127,10 +126,9 @@ class _Callbacks:
 
 
 class TurnCallbacks:
-    """Callbacks of one node.
+    """The callbacks that carry out the steps of one node's upgrade, such as drain and install.
 
-    Args:
-        installed: version of the running software.
+    `installed` is the version of the running software.
     """
 
     def __init__(self, installed: Version) -> None:
@@ -150,17 +148,17 @@ class TurnCallbacks:
 
     @property
     def prepares(self) -> bool:
-        """True if there is a callback that prepares a version."""
+        """True if a callback gets a version ready, such as by downloading it, before an upgrade."""
         return TurnStep.PREPARE in self._callbacks
 
     def register(self, step: str, run: RunStep, is_done: IsStepDone | None) -> None:
-        """Register the callbacks for a step.
+        """Register the callback of an upgrade step, and optionally a check whether it is done.
 
         Raises:
-            ConfigError: there is no such step, or it already has a callback.
+            ConfigError: There is no such step, or it already has a callback.
         """
         check_callback("on_turn", run)
-        known = [one for one in TurnStep if one not in _OWN_STEPS]
+        known = [kind for kind in TurnStep if kind not in _OWN_STEPS]
         if step not in known:
             raise ConfigError(
                 f"a node upgrade has no step {step!r}", hint=f"the steps are {', '.join(known)}"
@@ -179,24 +177,20 @@ class TurnCallbacks:
         """Read the installed version; None if it only changes with a restart of this process.
 
         Raises:
-            PeerUpgradeError: it cannot be read.
+            PeerUpgradeError: The version cannot be read.
         """
         return None if self._read is None else await self._read()
 
     async def run(
         self, order: TurnStepOrder, report_wait: Callable[[str], None] = _ignore
     ) -> tuple[StepOutcome, str]:
-        """Run a step, or check whether an interrupted one was completed.
-
-        Args:
-            order: the step.
-            report_wait: see `TurnContext`.
+        """Run one step of the node's upgrade, or check whether an interrupted one was completed.
 
         Returns:
-            The outcome and the text of the callback.
+            The outcome, and the text that the callback has returned for operators.
 
         Raises:
-            Exception: the step has failed with this error of its callback.
+            Exception: The step has failed with this error of its callback.
         """
         work = order.progress
         context = TurnContext(
@@ -222,13 +216,13 @@ class TurnCallbacks:
         return StepOutcome.DONE if is_done else StepOutcome.NOT_DONE
 
     async def _is_done(self, work: TurnProgress) -> bool | None:
-        """Tell from the node itself whether a step was completed; None if it cannot show that."""
+        """Work out whether an interrupted step without its own check is done; None if unknown."""
         match work.step:
             case TurnStep.INSTALL:
-                found = await self.read()
-                installed = found.installed if found is not None else self._installed
+                reading = await self.read()
+                installed = reading.installed if reading is not None else self._installed
                 if work.before.is_same_build(work.version):
-                    return None  # it was the same before, as far as could be read
+                    return None  # the version read the same before the step, so it proves nothing
                 return work.is_installed(installed)
             case TurnStep.RESTART:  # this process is the program, and has started since
                 return True if self._read is None else None

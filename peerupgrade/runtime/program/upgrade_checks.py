@@ -1,4 +1,4 @@
-"""Checks that the application has registered: numbers that are judged after an upgrade."""
+"""The application's upgrade checks: measurements, such as error rates, that judge a new release."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ _TIMEOUT_S = 10.0
 
 
 class UpgradeChecks:
-    """The checks of one node."""
+    """The measurements, such as error rates, by which one node's upgrade is judged."""
 
     def __init__(self) -> None:
         self._measures: dict[str, tuple[Check, Measure]] = {}
 
     @property
     def all(self) -> tuple[Check, ...]:
-        """Every check."""
+        """All registered checks."""
         return tuple(check for check, _ in self._measures.values())
 
     def register(self, check: Check, measure: Measure) -> None:
-        """Add a check.
+        """Add a check, together with the function that measures its value.
 
         Raises:
-            ConfigError: it is not a function, has no bound, or its name is taken.
+            ConfigError: `measure` is not a function, the check has no bound, or its name is taken.
         """
         check_callback("on_check", measure)
         if check.name in self._measures:
@@ -47,14 +47,14 @@ class UpgradeChecks:
         self._measures[check.name] = (check, measure)
 
     async def measure(self, node: str, others: Sequence[str]) -> dict[str, Sample]:
-        """Measure every check once, on this node and, to compare, on others."""
-        found = await asyncio.gather(
+        """Take one sample for each check on `node`, and on `others` if the check compares nodes."""
+        samples = await asyncio.gather(
             *(
                 _sample(measure, node, others if check.at_most_times is not None else ())
                 for check, measure in self._measures.values()
             )
         )
-        return dict(zip(self._measures, found, strict=True))
+        return dict(zip(self._measures, samples, strict=True))
 
 
 async def _sample(measure: Measure, node: str, others: Sequence[str]) -> Sample:
