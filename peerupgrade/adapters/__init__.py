@@ -1,1 +1,1 @@
-"""The ports, made of real servers, files and sockets, or of memory."""
+"""Implements a node's outside interfaces (`ports.py`) with real servers, files and sockets."""

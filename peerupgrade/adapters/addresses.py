@@ -1,4 +1,4 @@
-"""Addresses and sockets of gossip: name resolution, binding, and conversion to text."""
+"""Resolves, binds and formats the network addresses that nodes use to gossip with each other."""
 
 from __future__ import annotations
 
@@ -32,14 +32,13 @@ _MAPPED = "::ffff:"  # prefix of an IPv4 address on an IPv6 socket
 
 
 async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str]:
-    """Resolve entries to addresses for `GossipLink.send`; log those without an address.
+    """Resolve the `host:port` entries of the setting `join` to IP addresses with their ports.
 
-    Args:
-        join: `host:port`; a name may have several addresses.
-        timeout_s: limit for all of them together.
+    A name may have several addresses, and a name without any is logged and skipped. `timeout_s` is
+    the limit for all lookups together.
 
     Raises:
-        ConfigError: an entry does not have this form.
+        ConfigError: An entry does not have the form `host:port`.
     """
     entries = [split_address(entry) for entry in join]
     lookups = [asyncio.create_task(_look_up(host, port)) for host, port in entries]
@@ -50,48 +49,48 @@ async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str
     finally:
         for task in lookups:
             task.cancel()
-    found: dict[str, None] = {}
+    addresses: dict[str, None] = {}
     for entry, task in zip(join, lookups, strict=True):
         failure = "no answer in time" if task in late else task.exception()
         if failure is None:
-            found |= dict.fromkeys(task.result())
+            addresses |= dict.fromkeys(task.result())
         elif isinstance(failure, str | OSError | UnicodeError):  # UnicodeError: not a valid name
             _log.warning("cannot join %s: no address found (%s)", entry, failure)
         else:
             raise failure
-    return list(found)
+    return list(addresses)
 
 
 async def _look_up(host: str, port: int) -> list[str]:
     loop = asyncio.get_running_loop()
-    found = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-    return [to_text((str(address[0]), port)) for *_, address in found]
+    results = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+    return [to_text((str(address[0]), port)) for *_, address in results]
 
 
 async def resolve_one(what: str, address: str) -> SocketAddress:
-    """Resolve a setting to an IP address and port; the first one if a name has several.
+    """Resolve `host:port` to its first IP address and the port. `what` names the setting.
 
     Raises:
-        ConfigError: it has no address.
+        ConfigError: The host has no address.
     """
     host, port = split_address(address)
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(RESOLVE_S):
-            found = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+            results = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except (OSError, UnicodeError) as error:  # UnicodeError: not a valid name
         raise ConfigError(
             f"{what} is {address}, which has no address ({str(error) or 'no answer in time'})",
             hint="give an IP address and a port",
         ) from error
-    return str(found[0][4][0]), port
+    return str(results[0][4][0]), port
 
 
 def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
-    """Bind a UDP and a TCP socket to the same port; port 0: any free one.
+    """Bind a UDP and a TCP socket to the same port. Port 0 chooses one that is free for both.
 
     Raises:
-        ConfigError: the address cannot be used.
+        ConfigError: The address cannot be used.
     """
     for attempt in range(_BIND_ATTEMPTS):
         listener = bind_one("gossip", socket.SOCK_STREAM, host, port)
@@ -113,17 +112,17 @@ def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
 def bind_one(
     what: str, kind: socket.SocketKind, host: str, port: int, *, joins: bool = False
 ) -> socket.socket:
-    """Bind one socket.
+    """Create a non-blocking socket, and bind it to an address.
 
     Args:
-        what: will listen, for the message.
+        what: The name of the listener, for the error message.
         kind: UDP or TCP.
-        host: IP address; `::` includes IPv4.
-        port: 0: any free one.
-        joins: whether another socket of this process has the address, and shares it.
+        host: An IP address; `::` includes IPv4.
+        port: The port, or 0 for any free one.
+        joins: Whether to share the address with another socket of this process that already has it.
 
     Raises:
-        ConfigError: the address cannot be used.
+        ConfigError: The address cannot be used.
     """
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"  # noqa: S104
@@ -154,11 +153,11 @@ def _family(ip: IPv4Address | IPv6Address) -> socket.AddressFamily:
 
 @lru_cache(maxsize=4096)
 def to_target(address: str, family: socket.AddressFamily) -> SocketAddress:
-    """Convert `host:port` for a socket of this family.
+    """Convert `host:port` to the address tuple that a socket of this family can send to.
 
     Raises:
-        ConfigError: it has another form, or the host is a name.
-        OSError: a socket of this family cannot reach it.
+        ConfigError: The address has another form, or its host is a name.
+        OSError: A socket of this family cannot reach the address.
     """
     host, port = split_address(address)
     try:

@@ -9,12 +9,12 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class BoottimeClock:
-    """`ports.Clock` that also runs while the machine is suspended, so that leases expire then."""
+    """A monotonic clock that also runs while the machine sleeps, so that leases expire then."""
 
-    # Seconds since boot; without such a clock, those of the monotonic clock.
+    # The seconds since boot. A system without such a clock uses its monotonic clock instead.
     now_s = staticmethod(partial(time.clock_gettime, _CLOCK))
 
 
 def unix_ms() -> int:
-    """Return the unix time, only for display."""
+    """Return the Unix time in milliseconds. It can jump, so the core never decides by it."""
     return time.time_ns() // 1_000_000

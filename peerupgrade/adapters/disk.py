@@ -1,9 +1,9 @@
-"""Persisted state of a node, in a directory of its own.
+"""Saves a node's state on disk, in a directory of its own.
 
-Theory of operation: a raise waits until every node has saved it, so saving must be fast. The file
-has two slots, and each save overwrites the older one in place, with a single synchronous write. (A
-new file would need three: for its data, its metadata and its directory.) If the machine crashes
-during the write, that slot is unreadable and the other one is used.
+Theory of operation: every node must save a new acting version before it switches to it, so saving
+must be fast. The file has two slots, and each save overwrites the older one in place, with a single
+synchronous write. (A new file would need three: for its data, its metadata and its directory.) If
+the machine crashes during the write, that slot is unreadable and the other one is used.
 
 A process starts with a new file. It also creates a new one after an error, because the contents of
 the old one are then unknown.
@@ -36,10 +36,10 @@ _BLOCK_BYTES = 4096  # an interrupted write damages no other block
 
 
 def open_state_directory(directory: Path) -> int:
-    """Open a directory that only this user can read, and create it if necessary.
+    """Open a node's state directory, creating it if necessary, and make it private to this user.
 
     Raises:
-        ConfigError: it cannot be used.
+        DiskError: The directory cannot be created or opened.
     """
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -58,10 +58,12 @@ def has_persisted_state(directory: Path) -> bool:
 
 
 def read_state(directory: Path) -> PersistedState:
-    """Return the last saved state in a directory, or an empty one; its node may run.
+    """Return the node state that was last saved in a directory, or an empty state.
+
+    This is safe while the node is running.
 
     Raises:
-        DataError: the saved state cannot be read.
+        DataError: The saved state cannot be read.
     """
     path, read = directory / _FILE, persisted_from_bytes
     if not path.exists():  # an older release may have saved it
@@ -87,11 +89,11 @@ def read_state(directory: Path) -> PersistedState:
             errors.append(error)
     if not saved:
         raise DataError(f"{path}: {errors[0]}") from errors[0]
-    return max(saved, key=lambda one: one[0])[1]
+    return max(saved, key=lambda numbered: numbered[0])[1]
 
 
 def is_in_use(directory: Path) -> bool:
-    """True while a process uses a directory as a `FileDisk`."""
+    """Return True if a running node has locked this state directory."""
     try:
         fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except OSError:
@@ -106,7 +108,7 @@ def is_in_use(directory: Path) -> bool:
 
 
 class NoDisk:
-    """`ports.Disk` of an ephemeral node, which never starts again under its name."""
+    """A disk that saves nothing, for an ephemeral node, which never restarts under its name."""
 
     def load(self) -> PersistedState:
         """Return an empty state."""
@@ -117,10 +119,11 @@ class NoDisk:
 
 
 class FileDisk:
-    """`ports.Disk` in a directory that one process uses at a time.
+    """Saves a node's state in a directory, which it locks against other processes.
 
     Raises:
-        ConfigError: another process uses the directory, or it cannot be written.
+        ConfigError: Another process uses the directory.
+        DiskError: The directory cannot be written.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -143,15 +146,15 @@ class FileDisk:
         """Return the last saved state, or an empty one.
 
         Raises:
-            DataError: the saved state cannot be read.
+            DataError: The saved state cannot be read.
         """
         return read_state(self._path.parent)
 
     def save(self, state: PersistedState) -> None:
-        """Save durably: on return, the state survives a crash of the machine.
+        """Save the node's state durably: on return, it survives a crash of the machine.
 
         Raises:
-            OSError: it could not be written; the previous state is kept.
+            OSError: The state could not be written. The previous state is kept.
         """
         payload = persisted_to_bytes(state)
         try:
@@ -167,7 +170,7 @@ class FileDisk:
             raise OSError(error.errno, where) from error
 
     def _create(self, payload: bytes) -> None:
-        """Create a new file with the payload in its first slot."""
+        """Replace the state file by a new one, with the payload in the first of its two slots."""
         self._close_file()
         blocks = -(-(_OVERHEAD_BYTES + len(payload)) // _BLOCK_BYTES)
         self._number, self._slot_bytes = 0, 2 * blocks * _BLOCK_BYTES  # with room to grow

@@ -1,4 +1,6 @@
-"""Gossip over UDP, and over TCP for packets that do not fit into a datagram, on the same port.
+"""Sends the nodes' gossip packets over UDP, or over TCP if they are too large for a datagram.
+
+Both use the same port. The protocol itself, which is based on SWIM, is in `core/gossip`.
 
 Theory of operation: a packet is one frame, sent as one datagram, or alone on a TCP connection that
 the sender opens, writes and closes. Nothing is repeated, queued or acknowledged here, because
@@ -55,10 +57,10 @@ _PAUSE_S = 0.1  # when the process has no free file descriptors
 
 @asynccontextmanager
 async def gossip_link(settings: Settings) -> AsyncIterator[GossipLink | None]:
-    """Bind the transport of a node, and close it at the end; None if the node does not gossip.
+    """Bind a node's gossip sockets for the duration of a block; yield None if it has no gossip.
 
     Raises:
-        ConfigError: the address cannot be used, or the keyring cannot be read.
+        ConfigError: The address cannot be used, or the keyring cannot be read.
     """
     if not settings.gossip:
         yield None
@@ -73,7 +75,7 @@ async def gossip_link(settings: Settings) -> AsyncIterator[GossipLink | None]:
 
 
 class GossipLink:
-    """`ports.Transport` over UDP and TCP; made by `bind`."""
+    """Sends and receives a node's gossip packets over UDP and TCP. Create it with `bind`."""
 
     def __init__(
         self,
@@ -99,17 +101,17 @@ class GossipLink:
     async def bind(
         cls, gossip: str, cluster: str, *, keyring: str = "", advertise: str = ""
     ) -> GossipLink:
-        """Bind the port. Packets are received after `start`.
+        """Bind the gossip port and return the link. It receives packets only after `start`.
 
         Args:
-            gossip: `host:port` to listen on; port 0: any free port.
-            cluster: name of the cluster; frames of other clusters are refused.
-            keyring: path of the keyring file; empty: frames are not encrypted.
-            advertise: `host:port` at which other nodes reach this one; port 0: the bound port.
-                Default: the address of `gossip`.
+            gossip: The `host:port` to listen on. Port 0 means any free port.
+            cluster: The name of the cluster. Packets of other clusters are refused.
+            keyring: The path of the keyring file. Without one, packets are not encrypted.
+            advertise: The `host:port` at which other nodes reach this one, where port 0 means the
+                bound port. The default is the address of `gossip`.
 
         Raises:
-            ConfigError: the address cannot be used, or the keyring cannot be read.
+            ConfigError: The address cannot be used, or the keyring cannot be read.
         """
         keyring_file = KeyringFile(keyring) if keyring else None
         frames = Frames(cluster, keyring_file.load() if keyring_file else None)
@@ -128,15 +130,15 @@ class GossipLink:
 
     @property
     def traffic(self) -> Traffic:
-        """Packet counters."""
+        """The counters of packets that were sent, received and dropped."""
         return self._traffic
 
     async def start(self, receive: Receive) -> None:
-        """Start receiving; a second call replaces `receive`.
+        """Start receiving gossip packets. A second call only replaces `receive`.
 
         Args:
-            receive: called with each packet and the `host:port` that it came from. The port of a
-                stream does not listen.
+            receive: The function to call with each packet and the `host:port` that it came from.
+                For a packet that came over TCP, nothing listens on that port.
         """
         has_started, self._receive = self._receive is not None, receive
         if has_started:
@@ -147,7 +149,7 @@ class GossipLink:
             self._spawn(self._tasks, self._watch_keyring(self._keyring_file))
 
     async def aclose(self) -> None:
-        """Stop sending and receiving; open streams are aborted."""
+        """Stop sending and receiving, and abort the open TCP connections."""
         self._receive = None
         if self._is_closed:
             return
@@ -166,11 +168,12 @@ class GossipLink:
     # --- sending ----------------------------------------------------------------------------------
 
     def send(self, to: str, packet: Packet) -> None:
-        """Send without waiting; count packets that cannot be sent.
+        """Send a gossip packet without waiting. A failure is counted instead of raised.
 
         Args:
-            to: `host:port` with an IP address, because a name would have to be resolved first.
-            packet: if it has more news than fit into a datagram, the last ones are left out.
+            to: A `host:port` with an IP address, because a name would have to be resolved first.
+            packet: The packet. If it has more news than fit into a datagram, the last ones are left
+                out.
         """
         if self._is_closed:
             return
@@ -289,7 +292,10 @@ class GossipLink:
             del self._streams_by_source[host]
 
     async def _read_frame(self, stream: socket.socket) -> bytes:
-        """Read until the peer closes; the frame announces no length that could be wrong."""
+        """Read one packet's bytes from a TCP connection, until the peer closes it.
+
+        The frame announces no length, so there is no length that could be wrong.
+        """
         frame = bytearray()
         try:
             async with asyncio.timeout(STREAM_S):

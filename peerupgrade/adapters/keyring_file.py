@@ -1,4 +1,4 @@
-"""A keyring in a file: one key per line, in base64. The first one encrypts.
+"""Stores the keys that encrypt gossip in a file, one per line in base64. The first key encrypts.
 
 Theory of operation: the file is always replaced as a whole, so a reader never sees half a change. A
 node checks every second whether the file has changed. If it cannot be read, the node keeps its
@@ -32,17 +32,17 @@ _FileState: TypeAlias = tuple[int, int, int, int]
 
 
 class KeyringFile:
-    """The file of a keyring."""
+    """The file with the keys that encrypt the gossip between nodes."""
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)
         self._loaded: _FileState | None = None
 
     def load(self) -> Keyring:
-        """Read the keyring.
+        """Read the gossip keys from the file.
 
         Raises:
-            ConfigError: the file cannot be read, other users can read it, or it is not a keyring.
+            ConfigError: The file cannot be read, other users can read it, or it is not a keyring.
         """
         self._loaded = self._file_state()
         keys = [line for _, line in entries(self._read())]
@@ -74,10 +74,10 @@ class KeyringFile:
         return keyring
 
     def save(self, keyring: Keyring) -> None:
-        """Replace the file.
+        """Replace the file atomically with the given keys.
 
         Raises:
-            ConfigError: it cannot be written; the previous file is kept.
+            ConfigError: The file cannot be written. The previous file is kept.
         """
         text = _HEADER + "".join(f"{key.to_text()}\n" for key in keyring.keys)
         try:
@@ -99,7 +99,7 @@ class KeyringFile:
         """Lock the keyrings in the same directory against concurrent changes.
 
         Raises:
-            ConfigError: the directory does not exist.
+            ConfigError: The directory does not exist.
         """
         try:
             fd = os.open(self.path.parent, os.O_RDONLY | os.O_DIRECTORY)

@@ -1,4 +1,4 @@
-"""Listening sockets for a program that is replaced without a pause.
+"""Opens listening sockets for a program, so that it can be replaced without refusing a connection.
 
 Theory of operation: a listening socket that two processes share would give connections to both. So
 each release has sockets of its own, and until `take_over` nothing leads to the newer ones:
@@ -8,7 +8,8 @@ each release has sockets of its own, and until `take_over` nothing leads to the 
           knows by their source.
     Unix  The newer socket has a temporary path, and gets the real one.
 
-What has connected before still waits in the older sockets, and is accepted there.
+Clients that have connected before the takeover still wait in the older sockets, and the older
+program accepts them.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from peerupgrade.settings import split_address
 _Filter: TypeAlias = Sequence[tuple[int, int, int, int]]  # see `struct sock_filter` of Linux
 
 _BACKLOG = 4096
-_EVERYONE = 0o666  # may connect; the directory can restrict that
+_EVERYONE = 0o666  # file mode that lets everyone connect; the directory can restrict that
 _HANDSHAKE_S = 1.0  # a connection that has begun reaches its socket within this time
 _POLL_S = 0.02
 # `[::]` also covers IPv4, and many containers have no `::1`.
@@ -42,11 +43,14 @@ _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "127.0.0.1"}  # noqa: S104 - nothing 
 _ATTACH_FILTER = 51  # SO_ATTACH_REUSEPORT_CBPF
 _RETURN, _IS_EQUAL, _LOAD_WORD, _LOAD_HALF, _LOAD_BYTE = 0x06, 0x15, 0x20, 0x28, 0x30
 _IP_HEADER = 0xFFF00000  # SKF_NET_OFF
-_OLDER, _NEWER = (_RETURN, 0, 0, 0), (_RETURN, 0, 0, 1)  # by the order in which they began
+_OLDER, _NEWER = (_RETURN, 0, 0, 0), (_RETURN, 0, 0, 1)  # by the order of `listen` calls
 
 
 class ListeningSockets:
-    """Sockets of one release of a program, by their addresses: HOST:PORT, or the path of a file."""
+    """The listening sockets that an agent hands to one release of its program.
+
+    Each has an address, which is HOST:PORT or the path of a Unix socket.
+    """
 
     def __init__(self, sockets: Mapping[str, socket.socket]) -> None:
         self._sockets = sockets
@@ -56,14 +60,16 @@ class ListeningSockets:
     def open(
         cls, addresses: Iterable[str], older: ListeningSockets | None = None
     ) -> ListeningSockets:
-        """Listen at addresses. Nothing leads there before `take_over`, except to new TCP ports.
+        """Open listening sockets for a new release of the program.
+
+        They get no connections before `take_over`, except on TCP ports that `older` does not have.
 
         Args:
-            addresses: for the program.
-            older: sockets that get all connections until then.
+            addresses: The addresses on which the program is to listen.
+            older: The sockets of the running release, which get all connections until the takeover.
 
         Raises:
-            ConfigError: an address cannot be used, for example because something listens there.
+            ConfigError: An address cannot be used, for example because something listens there.
         """
         sockets: dict[str, socket.socket] = {}
         opened, known = cls(sockets), {} if older is None else older._sockets  # noqa: SLF001
@@ -78,10 +84,12 @@ class ListeningSockets:
 
     @classmethod
     def check(cls, addresses: Iterable[str], *, is_in_use: bool) -> None:
-        """Check whether a program could listen now; `is_in_use`: one of this node may do so.
+        """Check that a program could listen on these addresses now.
+
+        With `is_in_use`, this node's own program may be running, so a taken address is no error.
 
         Raises:
-            ConfigError: it could not.
+            ConfigError: An address cannot be used.
         """
         for name in addresses:
             try:
@@ -94,44 +102,44 @@ class ListeningSockets:
 
     @classmethod
     def inherited(cls, descriptors: Mapping[str, int]) -> ListeningSockets:
-        """Continue with the sockets of an earlier program in this process."""
+        """Wrap listening sockets that this process has inherited as open file descriptors."""
         return cls({name: socket.socket(fileno=fd) for name, fd in descriptors.items()})
 
     @property
     def descriptors(self) -> Mapping[str, int]:
         """The file descriptors, by address."""
-        return {name: one.fileno() for name, one in self._sockets.items()}
+        return {name: listener.fileno() for name, listener in self._sockets.items()}
 
     def take_over(self) -> None:
-        """Get all connections from now on."""
+        """Send all new connections to these sockets instead of the previous program's."""
         self._has_taken_over = True
-        for name, one in self._sockets.items():
+        for name, listener in self._sockets.items():
             if is_path(name):
                 with suppress(FileNotFoundError):
                     Path(temporary_path(name)).replace(name)
             else:
-                _attach(one, [_NEWER])
+                _attach(listener, [_NEWER])
 
     def leads_here(self, port: int | None) -> bool:
-        """Check whether one of the sockets has this port."""
+        """Return True if one of these sockets listens on this TCP port."""
         return any(
-            not is_path(name) and one.getsockname()[1] == port
-            for name, one in self._sockets.items()
+            not is_path(name) and listener.getsockname()[1] == port
+            for name, listener in self._sockets.items()
         )
 
     def probe(self, target: tuple[Any, ...]) -> socket.socket:
-        """Make a socket that connects to these sockets, even before `take_over`.
+        """Make a client socket for a health probe that reaches the new program before `take_over`.
 
         Args:
-            target: address information, as `getaddrinfo` returns it.
+            target: The address to connect to, as an item of the result of `getaddrinfo`.
         """
         family, kind, protocol, _, address = target
         made = socket.socket(family, kind, protocol)
         made.setblocking(False)
         made.bind((address[0], 0))
-        for name, one in self._sockets.items():
-            if not is_path(name) and one.getsockname()[1] == address[1]:
-                _attach(one, _lets_in(*made.getsockname()[:2]))
+        for name, listener in self._sockets.items():
+            if not is_path(name) and listener.getsockname()[1] == address[1]:
+                _attach(listener, _lets_in(*made.getsockname()[:2]))
         return made
 
     def target(self, address: str) -> str | tuple[str, int]:
@@ -143,7 +151,7 @@ class ListeningSockets:
 
     @contextmanager
     def connection(self, address: str) -> Iterator[None]:
-        """Hold a connection to one of these sockets, even before `take_over`; it sends nothing."""
+        """Hold an idle test connection to one of these sockets, even before `take_over`."""
         target = self.target(address)
         family = socket.AF_UNIX
         if not isinstance(target, str):
@@ -160,19 +168,19 @@ class ListeningSockets:
             yield
 
     async def is_served(self, address: str, within_s: float) -> bool:
-        """Check whether the program accepts all connections that wait at an address in time."""
+        """Return True if the program accepts the connections waiting at an address in time."""
         await asyncio.sleep(_POLL_S)
         return await _are_accepted([self._sockets[address]], within_s)
 
     async def until_accepted(self, timeout_s: float) -> None:
-        """Wait until the program has accepted what had connected before others took over."""
+        """Wait until the replaced program has accepted the connections that were queued for it."""
         await asyncio.sleep(_HANDSHAKE_S)
         await _are_accepted(list(self._sockets.values()), timeout_s)
 
     def close(self) -> None:
-        """Close them here; the program may still have them."""
-        for name, one in self._sockets.items():
-            one.close()
+        """Close this process's copies of the sockets. The program may still have its own."""
+        for name, listener in self._sockets.items():
+            listener.close()
             if is_path(name):
                 Path(temporary_path(name)).unlink(missing_ok=True)
 
@@ -183,7 +191,7 @@ def is_path(address: str) -> bool:
 
 
 def temporary_path(path: str) -> str:
-    """Return the path that a Unix socket has until it takes over."""
+    """Return the path of a new release's Unix socket until it replaces the old release's."""
     return f"{path}.next"
 
 
@@ -198,7 +206,8 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
     if older is not None:
         _attach(older, [_OLDER])
     made = bind_one("the program", socket.SOCK_STREAM, host, port, joins=older is not None)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)  # only now: nobody else may have it
+    # This is set only after the bind, which must fail if another process has the address.
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
     # Accepted connections inherit this. Some servers, such as uvicorn, do not set it on a socket
     # that they are given, and each answer on a kept connection would then wait 40 ms.
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -229,7 +238,7 @@ def _listen_at_path(path: str, older: socket.socket | None) -> socket.socket:
 
 
 def _check_unused(path: str) -> None:
-    """Check that a file is a socket that an earlier program has left."""
+    """Raise `OSError` unless the file is a leftover socket on which nothing listens."""
     if not stat.S_ISSOCK(Path(path).stat().st_mode):
         raise OSError(errno.EEXIST, "it is no socket")
     with socket.socket(socket.AF_UNIX) as client, suppress(ConnectionRefusedError):
@@ -249,8 +258,8 @@ async def _are_accepted(sockets: Sequence[socket.socket], within_s: float) -> bo
 def _are_waiting(sockets: Iterable[socket.socket]) -> bool:
     """Check whether a socket has a connection that nobody has accepted."""
     poll = select.poll()
-    for one in sockets:
-        poll.register(one, select.POLLIN)
+    for listener in sockets:
+        poll.register(listener, select.POLLIN)
     return bool(poll.poll(0))
 
 
@@ -258,7 +267,7 @@ def _are_waiting(sockets: Iterable[socket.socket]) -> bool:
 
 
 def _lets_in(host: str, port: int) -> _Filter:
-    """Choose the newer socket for a connection from this address, and the older one for others."""
+    """Build a BPF filter that sends one client to the newer socket, and the rest to the older."""
     source = ip_address(host)
     is_v4 = source.version == 4
     version, source_end, ports = (0x45, 16, 20) if is_v4 else (0x60, 24, 40)
@@ -274,12 +283,14 @@ def _lets_in(host: str, port: int) -> _Filter:
 
 
 def _attach(to: socket.socket, program: _Filter) -> None:
-    """Set the filter of all sockets that share an address.
+    """Install the BPF filter that chooses among all listening sockets with the same address.
 
     Raises:
-        ConfigError: the system has no such filters.
+        ConfigError: The system has no such filters.
     """
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in program))
+    code = ctypes.create_string_buffer(
+        b"".join(struct.pack("HBBI", *instruction) for instruction in program)
+    )
     described = struct.pack("HP", len(program), ctypes.addressof(code))
     try:
         to.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, described)

@@ -18,11 +18,11 @@ def die_with_parent(
     function needs no lock: the C library is already loaded, and it only makes two system calls.
 
     Args:
-        parent: process id of the parent.
-        number: signal that the child gets.
+        parent: The process id of the parent.
+        number: The signal that the child gets.
 
     Returns:
-        None where the kernel offers no such signal (anything but Linux).
+        The function, or None where the kernel offers no such signal (anywhere but on Linux).
     """
     if sys.platform != "linux":
         return None

@@ -1,11 +1,11 @@
-"""Standard output that loses nothing."""
+"""Keeps standard output from losing text when Python runs unbuffered."""
 
 import io
 import sys
 
 
 def buffer_stdout() -> None:
-    """Write whole lines, even with PYTHONUNBUFFERED.
+    """Give standard output a line buffer, even if PYTHONUNBUFFERED is set.
 
     Without a buffer, Python drops the rest of a write that a signal or a full disk cuts short.
     """

@@ -1,4 +1,4 @@
-"""The unix socket or loopback port that an embedded server listens on.
+"""Chooses the Unix socket or loopback port of the Redis server that peerupgrade starts itself.
 
 The socket is beside the data, because other short paths are in directories that are cleaned while
 the server runs: after a logout, or by age.
@@ -28,13 +28,13 @@ _PORTS = range(10_000, 32_000)
 
 @dataclass(frozen=True)
 class Address:
-    """Where a server listens. Chosen once, so a restart keeps it."""
+    """The socket or port of an embedded server. It is chosen once, so a restart keeps it."""
 
     port: int
     socket_path: Path | None
 
     def config(self) -> list[str]:
-        """Return the lines of the server's configuration."""
+        """Return the lines of Redis configuration that make the server listen at this address."""
         if self.socket_path is None:
             return ["bind 127.0.0.1", f"port {self.port}"]
         return ["port 0", f"unixsocket {quoted(self.socket_path)}", "unixsocketperm 700"]
@@ -52,15 +52,15 @@ class Address:
 
 
 def choose_address(data_dir: Path, *, tcp: bool, port: int) -> Address:
-    """Choose a socket in the data directory, or a loopback port if its path is too long.
+    """Choose a server's address: a socket in `data_dir`, or a port if that path is too long.
 
     Args:
-        data_dir: directory of the server.
-        tcp: choose a port in any case.
-        port: the preferred one, which clients may know from an earlier start; 0: none.
+        data_dir: The server's data directory.
+        tcp: Whether to choose a loopback port in any case.
+        port: The preferred port, which clients may know from an earlier start, or 0 for none.
 
     Raises:
-        ConfigError: no port is free.
+        ConfigError: No port is free.
     """
     path = data_dir / "server.sock"
     if not tcp and len(os.fsencode(path)) <= _SOCKET_PATH_BYTES:
@@ -72,7 +72,7 @@ def free_port() -> int:
     """Find a port of 127.0.0.1 that stays free for a server across its restarts.
 
     Raises:
-        ConfigError: none was found.
+        ConfigError: No free port was found.
     """
     for _ in range(100):
         port = _PORTS[secrets.randbelow(len(_PORTS))]
@@ -94,7 +94,7 @@ def _is_free(port: int) -> bool:
 
 
 def quoted(value: str | Path) -> str:
-    """Quote a value for the configuration file, with every unusual byte escaped."""
+    """Quote a value for a Redis configuration file, with every unusual byte escaped."""
     plain = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+=:@")
     escaped = "".join(chr(b) if b in plain else f"\\x{b:02x}" for b in os.fsencode(value))
     return f'"{escaped}"'

@@ -19,9 +19,10 @@ _ORPHAN_S = 5.0
 
 
 class DirectoryLock:
-    """Exclusive lock on a data directory.
+    """An exclusive lock on the data directory of a Redis server that peerupgrade starts.
 
-    The lock file holds the process ids of the launcher and its server, for error messages.
+    The lock file holds the process ids of the server and of its launcher (the process that started
+    it), for error messages.
     """
 
     def __init__(self, fd: int) -> None:
@@ -29,10 +30,10 @@ class DirectoryLock:
 
     @classmethod
     async def acquire(cls, directory: Path) -> Self:
-        """Lock the directory, waiting briefly for a server whose launcher has died.
+        """Lock the directory, waiting briefly for an orphaned server to finish shutting down.
 
         Raises:
-            ConfigError: it is in use; the message names the process.
+            ConfigError: The directory is in use. The message names the process.
         """
         path = directory / "lock"
         fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
@@ -58,7 +59,10 @@ class DirectoryLock:
 
 
 def _check_holders(fd: int, directory: Path, *, last_try: bool) -> None:
-    """Raise unless the launcher has died and its server may still be shutting down."""
+    """Raise an error about a locked directory, unless waiting for the lock may still help.
+
+    Waiting helps if the process that started the server has died, because the server then ends.
+    """
     launcher, server = _holders(fd)
     if _alive(launcher):
         raise ConfigError(
@@ -89,7 +93,7 @@ def try_lock(fd: int, kind: int = fcntl.LOCK_EX) -> bool:
 
 
 def _holders(fd: int) -> tuple[int, int]:
-    """Process ids of launcher and server from the lock file; 0 if unknown."""
+    """Read the process ids of the server's parent and of the server from the lock file, or 0."""
     fields = os.pread(fd, 64, 0).split()
     launcher, server = (int(field) for field in fields) if len(fields) == 2 else (0, 0)
     return launcher, server

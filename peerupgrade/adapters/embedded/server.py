@@ -10,7 +10,7 @@ loopback port. Three things prevent leftover servers and two servers on the same
 - the server has its own session, so Ctrl-C reaches only the launcher, which stops it cleanly.
 
 A server ends by itself when it cannot write, for example on a full disk. `keep_running` starts it
-again once it can.
+again once the disk has room.
 """
 
 from __future__ import annotations
@@ -43,10 +43,11 @@ _READY_S = 10.0
 _CHECK_S = 1.0  # between two checks of the socket, or of the server
 _RESTART_S_MAX = 30.0  # between two attempts to start it again
 _ROOM_BYTES = 1 << 16  # a disk with less is full
-# Per probe; short, because another program on the port may never answer.
+# The limit for one probe. It is short, because another program on the port may never answer.
 _PROBE_S = 0.5
+# Marker files. A clean shutdown creates the first, and the next start renames it to the second.
+_STOPPED, _INTACT = "stopped-in-order", "intact"
 # A server with replicas may take 10 s to shut down, so that they can catch up.
-_STOPPED, _INTACT = "stopped-in-order", "intact"  # the first file becomes the second at a start
 _STOP_S = 12.0
 _LOG_TAIL_LINES = 10
 _LOG_PREFIX = re.compile(r"^\d+:[A-Z] .{10,30} [-*#.] ")
@@ -61,11 +62,11 @@ _DAMAGED = re.compile(r"AOF manifest|append only file|RDB", re.IGNORECASE)
 async def keep_running(
     directory: Path, ensure: Callable[[], Awaitable[bool]]
 ) -> AsyncIterator[None]:
-    """Start a server again whenever it has ended.
+    """Restart an embedded Redis server whenever it has ended, until the block is left.
 
     Args:
-        directory: of its data.
-        ensure: starts it if it does not run, and says whether it had to.
+        directory: The server's data directory.
+        ensure: A function that starts the server unless it runs, and returns whether it had to.
     """
 
     async def watch() -> None:
@@ -91,12 +92,12 @@ async def keep_running(
 
 
 def is_intact(directory: Path) -> bool:
-    """True if the running server of a directory follows one that was stopped in order."""
+    """Return True if the server in a directory was shut down cleanly before its current start."""
     return (directory / _INTACT).exists()
 
 
 class EmbeddedServer:
-    """A server that runs as a child of this process; an async context manager.
+    """A Redis or Valkey server that runs as a child process; use it with `async with`.
 
     It can be started again after ``stop`` or ``kill`` and keeps its data, password and address.
     Start it from a thread that outlives it: the kernel sends the death signal when that thread
@@ -164,8 +165,10 @@ class EmbeddedServer:
         """Start the server and wait until it answers.
 
         Raises:
-            ConfigError: there is no server program, the directory is in use or unusable, or the
-                server rejects its configuration.
+            ConfigError: There is no server program, or the directory is in use.
+            DiskError: The directory cannot be used.
+            ProgramError: The server does not start, for example because it rejects its
+                configuration.
         """
         if self._process is not None and self._process.poll() is None:
             raise ConfigError(f"{self} is already running", hint="call stop() first")
@@ -197,7 +200,10 @@ class EmbeddedServer:
             raise
 
     async def ensure_running(self) -> bool:
-        """Start the server unless it runs, and return whether it did not; errors as for `start`."""
+        """Start the server unless it is running, and return True if it had to be started.
+
+        This raises the same errors as `start`.
+        """
         if self._process is not None and self._process.poll() is None:
             return False
         await self.start()
@@ -217,7 +223,7 @@ class EmbeddedServer:
         self._forget()
 
     def wait(self) -> None:
-        """Block until the server has ended, or a cleaner has removed its socket."""
+        """Block until the server has ended, or a cleanup job has removed its socket file."""
         process, address = self._running(), self._address
         assert address is not None
         while address.exists and process.poll() is None:

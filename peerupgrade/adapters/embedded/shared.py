@@ -1,4 +1,4 @@
-"""Shares one embedded server among all nodes with the same directory, until the last one ends.
+"""Lets all nodes with the same directory share one Redis server, which ends after the last node.
 
 Theory of operation: a keeper process owns the server, so it outlives the node that started it.
 Three file locks coordinate the processes; the kernel releases each when its holder dies:
@@ -36,10 +36,11 @@ _STARTED = "started"
 
 @asynccontextmanager
 async def shared_server(directory: Path) -> AsyncIterator[str]:
-    """Yield the URL of the directory's server; start the server if it is not running.
+    """Yield the URL of the Redis server in a directory, starting the server if necessary.
 
     Raises:
-        ConfigError: no server can be started, or the directory is unusable.
+        ProgramError: No server can be started.
+        DiskError: The directory cannot be used.
     """
     with ExitStack() as stack:
         try:
@@ -67,7 +68,7 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
 
 
 def hold_server(directory: Path) -> int:
-    """Return a file descriptor that counts as one more user of the running server."""
+    """Return a file descriptor that keeps the shared server running as long as it is open."""
     fd = _open(directory / "users")
     fcntl.flock(fd, fcntl.LOCK_SH)
     return fd
@@ -96,7 +97,7 @@ def _has_server(directory: Path) -> bool:
 
 
 def _start_keeper(directory: Path, starting_fd: int) -> None:
-    """Start a keeper and wait until its server answers; the keeper outlives this process."""
+    """Start the background process that owns the shared server; wait until the server answers."""
     done = subprocess.run(
         [sys.executable, "-m", __name__, str(directory), str(starting_fd)],
         # So that the keeper finds the same packages, including the server in the wheel.
@@ -115,7 +116,7 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
 
 
 def _keep(directory: Path, starting_fd: int) -> None:
-    """Run the server until it has no users."""
+    """Run the shared server in a background process, until no node uses it any longer."""
     if os.fork():
         os._exit(0)
     url_path = directory / "url"

@@ -1,1 +1,1 @@
-"""Redis (or Valkey) as the shared storage area, the lock servers and the broadcast."""
+"""Uses Redis or Valkey as the cluster's store, for the master's lock, and for broadcasts."""

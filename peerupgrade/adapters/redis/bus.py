@@ -1,4 +1,4 @@
-"""Pub/sub of a Redis or Valkey server, on the connection that a node also uses for commands.
+"""Receives the cluster's broadcasts by Redis pub/sub, on the connection that also sends commands.
 
 Theory of operation: a message is only a hint. Messages are lost together with the connection, so
 each (re)subscription is reported as `Subscribed`, and the receiver then reads what it has missed.
@@ -33,19 +33,20 @@ ReadBroadcast: TypeAlias = Callable[[str, ClusterRecord | None], Broadcast | Non
 
 
 class RedisBus:
-    """`ports.Bus` with a Redis or Valkey server.
+    """Receives the cluster's broadcasts from a Redis or Valkey server; implements `ports.Bus`.
 
     Args:
-        client: the connection, which the node also uses for commands.
-        cluster: name of the cluster.
-        node_id: name of the node; without it, messages to a single node are not received.
-        ping_s: silence before a PING is sent; longer than the interval of the heartbeats.
-        known: returns the record that the node has. Without it, a commit of which only the changes
-            are broadcast is received as `StoreUnverified`.
-        heard: called with each record of the cluster before it is received.
+        client: The connection, which the node also uses for commands.
+        cluster: The name of the cluster.
+        node_id: The name of the node. Without it, messages to a single node are not received.
+        ping_s: The silence after which a PING is sent. It should exceed the interval of the
+            master's heartbeats.
+        known: Returns the cluster record that the node has. Without it, a broadcast that has only
+            the changes of a record is received as `StoreUnverified`.
+        heard: Is called with each broadcast cluster record, before the message is passed on.
 
     Attributes:
-        failure: why the record's channel is not subscribed now; None if it is.
+        failure: Why the channel of the cluster record is not subscribed now; None if it is.
         read: Decodes a message. The benchmark of rollouts replaces it with a cached function.
     """
 
@@ -70,16 +71,18 @@ class RedisBus:
 
     @property
     def failing_s(self) -> float:
-        """See `ports`."""
+        """The seconds for which the subscription has been broken, or 0 while it works."""
         now_s = asyncio.get_running_loop().time()
         return 0.0 if self.failure is None else now_s - self._failed_at_s
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
-        """Receive messages until cancelled; reconnect when necessary.
+        """Receive the cluster's broadcasts until cancelled, and reconnect when necessary.
 
         Args:
-            receive: called with each message, and with `Subscribed` after each (re)subscription.
-            members: subscribe to the members' channel instead of the record's.
+            receive: The function to call with each message, and with `Subscribed` after each
+                subscription.
+            members: Whether to follow the changes of members instead of those of the cluster
+                record.
         """
         channels = [self._keys.members_channel if members else self._keys.record_channel]
         if self._node_id and not members:
@@ -125,7 +128,7 @@ class RedisBus:
                 await self._watch(line)
 
     async def _watch(self, line: Line) -> None:
-        """Wait until the connection is lost; after silence, check with a PING."""
+        """Raise an error once the connection is lost. A silent connection is tested with PING."""
         loop = asyncio.get_running_loop()
         while not line.lost.done():
             wait_s = line.received_at_s + self._ping_s - loop.time()

@@ -1,8 +1,8 @@
-"""A shared line to the store's primary, which is replaced when necessary.
+"""Shares one connection to the store's primary among requests, and replaces it when necessary.
 
-A caller drops the line if it is lost, or if another server may be the primary now. The next request
-opens a new one. The old line is closed after its last request, so that earlier requests can still
-be answered.
+A request drops the connection if it is lost, or if another server may be the primary now. The next
+request opens a new one. The old connection is closed after its last request, so that earlier
+requests can still be answered.
 """
 
 from __future__ import annotations
@@ -21,11 +21,13 @@ _LOOK_UP_S = 2.0  # the primary is not looked up more often than this because it
 
 @dataclass(slots=True)
 class Shared:
-    """A line, the number of requests that use it, and why new ones get another line.
+    """A connection to the store that several requests use at the same time.
 
     Attributes:
-        client: who opened it.
-        opened_s: when, by the clock of the event loop.
+        client: The client that opened the connection.
+        opened_s: When it was opened, by the clock of the event loop.
+        requests: The number of requests that use it now.
+        dropped: The reason why new requests get another connection; None while it is in use.
     """
 
     line: Line
@@ -36,7 +38,10 @@ class Shared:
 
 
 class _Use:
-    """See `StoreClient.use`. Each request needs one; a generator would take three times as long."""
+    """The context manager that lends the store's connection to one request.
+
+    It is a class because every request needs one, and a generator takes three times as long.
+    """
 
     __slots__ = ("_client", "_doing", "_shared")
 
@@ -53,15 +58,15 @@ class _Use:
 
 
 class StoreClient:
-    """Opens a line to the primary when it is needed, and again when it is lost.
+    """Connects to the store's primary server on demand, and again when the connection is lost.
 
     Args:
-        link: connects to the server.
-        timeout_s: limit for connecting, and for each reply.
-        binary: replies are bytes instead of text.
+        link: Finds the server and opens connections to it.
+        timeout_s: The limit for connecting, and for each reply.
+        binary: Whether replies are bytes instead of text.
 
     Attributes:
-        pending: number of requests in progress.
+        pending: The number of requests in progress.
     """
 
     def __init__(self, link: RedisLink, *, timeout_s: float, binary: bool = False) -> None:
@@ -80,26 +85,28 @@ class StoreClient:
 
     @property
     def open_line(self) -> Line | None:
-        """The line, if there is one."""
+        """The open connection to the store, or None if there is none."""
         shared = self._shared
         return None if shared is None or shared.line.lost.done() else shared.line
 
     def use(self, doing: str) -> _Use:
-        """Use the line for one request, in `async with`; `doing` describes it in error messages.
+        """Borrow the connection for one request, with `async with`.
+
+        `doing` describes the request in error messages, for example "read the history".
 
         Raises:
-            UnavailableError: as for the link, or the client is closed.
-            ConfigError: as for the link.
+            UnavailableError: The server cannot be used now, or the client is closed.
+            ConfigError: A setting is wrong, for example the password.
         """
         return _Use(self, doing)
 
     def post(self, *command: Arg) -> None:
-        """Send a command if the line is open, without waiting for the reply."""
+        """Send a command without waiting for its reply. Without an open connection, drop it."""
         if (line := self.open_line) is not None:
             line.post(*command)
 
     async def begin(self, doing: str) -> Shared:
-        """Begin a request; `end` must follow."""
+        """Return the connection for a request, opening it if necessary. Call `end` afterwards."""
         shared = self._shared
         self.pending += 1
         try:
@@ -112,7 +119,10 @@ class StoreClient:
         return shared
 
     async def end(self, shared: Shared, doing: str, error: BaseException | None) -> None:
-        """End a request; after some errors, the next one gets another line."""
+        """Give back the connection after a request, and drop it if `error` makes it unusable.
+
+        An error of the connection is raised again as an error that says what to do.
+        """
         shared.requests -= 1
         self.pending -= 1
         if isinstance(error, (*CONNECTION_ERRORS, PeerUpgradeError)) and not self._works(
@@ -125,7 +135,10 @@ class StoreClient:
             raise explained(error, self._link.url, doing) from error
 
     def _works(self, shared: Shared, error: Exception) -> bool:
-        """Check whether a line can be kept after an error; messages are lost with it."""
+        """Return True if the connection can be kept after this error.
+
+        Keeping it is preferred, because broadcasts are lost while the node reconnects.
+        """
         if not isinstance(error, ReplyError):
             return False
         if self._link.server is not None:
@@ -139,7 +152,7 @@ class StoreClient:
             await self._drop(self._shared, self._shared.line.lost.result())
         if self._is_closed:
             raise UnavailableError(f"cannot {doing}: the connection was closed")
-        if self._shared is not None:  # in the meantime
+        if self._shared is not None:  # another request has connected in the meantime
             return self._shared
         if self._connecting is None:
             self._connecting = asyncio.create_task(self._open())
@@ -158,9 +171,9 @@ class StoreClient:
             attempt.exception()  # otherwise asyncio would log it if nobody waits
 
     async def aclose(self) -> None:
-        """Close the line after its last request."""
+        """Close the connection once its pending requests have ended."""
         self._is_closed = True
-        if self._connecting is not None:  # cancelled, it would cancel those who wait for it
+        if self._connecting is not None:  # cancelling it would also cancel those who wait for it
             await asyncio.wait([self._connecting])
         if self._shared is not None:
             await self._drop(self._shared, ConnectionAbortedError("the client was closed"))

@@ -25,11 +25,9 @@ _REDIRECTIONS_MAX = 5
 
 
 class Access:
-    """What all links to a store share: its URL with the current password, and its Sentinels.
+    """The state that all connections to one store share: its current URL, and its Sentinels.
 
-    Args:
-        url: of the store.
-        read_url: reads it again, because its password may change. Default: it does not.
+    `read_url` reads the URL again, in case its password changes.
     """
 
     def __init__(self, url: StoreUrl, read_url: Callable[[], str] | None = None) -> None:
@@ -42,19 +40,19 @@ class Access:
         self.url = url
 
     def renew(self) -> bool:
-        """Read the URL again; return whether it has another user name or password now.
+        """Read the store's URL again, and return True if its user name or password has changed.
 
-        A URL of another store is not used.
+        A URL that names another store is ignored.
         """
         if self._read_url is None:
             return False
         try:
-            found = parse_store_url(self._read_url())
+            new_url = parse_store_url(self._read_url())
         except ConfigError:
             return False
-        if found == self.url or _without_secrets(found) != _without_secrets(self.url):
+        if new_url == self.url or _without_secrets(new_url) != _without_secrets(self.url):
             return False
-        self._set(found)
+        self._set(new_url)
         return True
 
 
@@ -63,13 +61,13 @@ def _without_secrets(url: StoreUrl) -> StoreUrl:
 
 
 class RedisLink:
-    """Connects to the primary that holds a key.
+    """Opens connections to the primary Redis server that holds a given key.
 
     Args:
-        store: what it shares with other links to the store, or the URL if there are none.
-        timeout_s: limit for connecting, and for each reply.
-        slot_key: the key. In a Redis Cluster, it decides which node is the right one.
-        server: one node of a Redis Cluster, to connect to it wherever the key is.
+        store: The state that this link shares with other links to the store, or just the URL.
+        timeout_s: The limit for connecting, and for each reply.
+        slot_key: The key. In a Redis Cluster, it decides which server is the right one.
+        server: A server of a Redis Cluster to connect to, wherever the key is.
     """
 
     def __init__(
@@ -91,15 +89,16 @@ class RedisLink:
         return self.access.url
 
     async def connect(self, *, timeout_s: float | None = None, binary: bool = False) -> Line:
-        """Open a line to the primary.
+        """Open a new connection to the primary server.
 
         Args:
-            timeout_s: limit for connecting, and for each reply. Default: that of the link.
-            binary: replies are bytes instead of text.
+            timeout_s: The limit for connecting, and for each reply. The default is that of the
+                link.
+            binary: Whether replies are bytes instead of text.
 
         Raises:
-            UnavailableError: no server can be used now.
-            ConfigError: a setting is wrong, for example the password.
+            UnavailableError: No server can be used now.
+            ConfigError: A setting is wrong, for example the password.
         """
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         try:
@@ -110,7 +109,7 @@ class RedisLink:
             return await self.attach(Line(limit_s, binary=binary), limit_s)
 
     async def attach(self, line: L, timeout_s: float) -> L:
-        """Connect a new line to the primary; errors as for `connect`."""
+        """Connect a new `Line` object to the primary server. It fails as `connect` does."""
         url = self.url
         with redis_errors(url, "connect"):
             async with asyncio.timeout(timeout_s):
@@ -125,7 +124,7 @@ class RedisLink:
         return await dial(line, url, address, username=url.username, password=url.password, db=db)
 
     async def find_primary(self, timeout_s: float | None = None) -> Address | None:
-        """Return the address of the primary; None: the URL names a socket."""
+        """Return the address of the primary server, or None if the URL names a Unix socket."""
         if self.server is not None:
             return self.server
         limit_s = self.timeout_s if timeout_s is None else timeout_s
@@ -140,7 +139,7 @@ class RedisLink:
     # --- Redis Cluster ----------------------------------------------------------------------------
 
     async def _find_slot_owner(self, timeout_s: float) -> Address:
-        """Find the node that owns the slot of the key, starting at all known nodes in parallel."""
+        """Find the Redis Cluster server that holds the key, by asking all known servers at once."""
         tasks = [asyncio.create_task(self._follow(a, timeout_s)) for a in self.url.hosts]
         first_error: Exception | None = None
         try:
@@ -155,7 +154,7 @@ class RedisLink:
         raise first_error
 
     async def _follow(self, address: Address, timeout_s: float) -> Address:
-        """Follow redirections until a node owns the slot."""
+        """Follow a Redis Cluster's redirections from one server to the one that holds the key."""
         for _ in range(_REDIRECTIONS_MAX):
             with redis_errors(self.url.at(address), "connect"):
                 line = await self._dial(Line(timeout_s), address)
@@ -170,7 +169,10 @@ class RedisLink:
         )
 
     async def ask_owner(self, line: Line, address: Address) -> Address:
-        """Ask the node at an address which one owns the slot of the key; errors as for `ask`."""
+        """Ask the Redis Cluster server at `address` which server holds this link's key.
+
+        This raises the same errors as `Line.ask`.
+        """
         try:
             await line.ask("EXISTS", self.slot_key)
         except ReplyError as error:

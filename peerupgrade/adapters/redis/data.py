@@ -1,4 +1,4 @@
-"""Shared data in Redis or Valkey: one hash for each collection.
+"""Stores the application's shared data in Redis or Valkey, with one hash for each collection.
 
 Theory of operation: a read is one plain command (HGET, HMGET or HSCAN), a write is one script. All
 documents are in one hash instead of having their own keys, because
@@ -9,10 +9,11 @@ documents are in one hash instead of having their own keys, because
 
 The disadvantage is that the server does not expire documents. Instead, their header has the expiry
 time: readers ignore expired documents, and every write removes a few of them. Readers use the clock
-of the store, of which they know the difference to their own.
+of the store, whose offset from their own clock they measure.
 
 There are several connections, so that a large reply does not delay other requests. Each request
-uses the connection with the fewest pending requests. A partition has one of its server's.
+uses the connection with the fewest pending requests. A partition of the shared data instead uses
+one of the connections to its server.
 
 Requests name a number of documents, but large documents would make a reply too long. So fewer are
 read if the last ones were large.
@@ -74,7 +75,7 @@ _CLOCK_VALID_MS = 60_000  # then the difference of the clocks is measured again
 
 _LANES = 4
 _PAGE_BYTES, _FIRST_PAGE = 2_000_000, 50
-_DOCUMENTS = 2  # among the keys of `write`
+_DOCUMENTS = 2  # the position of the documents' hash among the keys of `write.lua`
 _START, _OF = "0", "-"  # a cursor is the start, or a number and the process that it belongs to
 _RUN_ID = re.compile(r"run_id:(\w+)")
 
@@ -84,7 +85,7 @@ DocumentRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
 
 @dataclass(slots=True)
 class _StoreClock:
-    """Difference between the store's clock and this machine's."""
+    """Estimates the time on the store's clock from its measured offset to this machine's clock."""
 
     ahead_ms: int = 0
     asked_at_ms: int = 0
@@ -100,14 +101,14 @@ class _StoreClock:
 
 
 class RedisData:
-    """The part of the store with the shared data.
+    """Reads and writes the documents of the application's shared data in Redis.
 
     Args:
-        connect: makes a connection.
-        cluster: name of the cluster.
-        timeout_s: limit for each reply.
-        replicas: waits for them.
-        is_partition: only a partition of the shared data is there.
+        connect: Makes a client for the server.
+        cluster: The name of the cluster.
+        timeout_s: The limit for each reply.
+        replicas: How many replicas must confirm copied documents.
+        is_partition: Whether this object handles only one partition of the shared data.
     """
 
     def __init__(
@@ -131,19 +132,19 @@ class RedisData:
         self._page_max: dict[str, int] = {}  # documents of each collection that are read at once
 
     async def call(self, request: DocumentRequest) -> DataReply:
-        """Send a request, at most once.
+        """Send a request about shared data to the server, at most once, and return the reply.
 
         Raises:
-            UnavailableError: there was no reply; a write may have been done.
-            DataError: the stored data is invalid.
-            ConfigError: the settings are wrong.
+            UnavailableError: There was no reply; a write may have been done.
+            DataError: The stored data is invalid.
+            ConfigError: The settings are wrong.
         """
         if isinstance(request, Import):
             async with self._copier.use("copy records") as line:
                 return await self._import(line, request)
-        lane = next((one for one in self._lanes if not one.pending), None)
+        lane = next((client for client in self._lanes if not client.pending), None)
         if lane is None:
-            lane = min(self._lanes, key=lambda one: one.pending)
+            lane = min(self._lanes, key=lambda client: client.pending)
         async with lane.use(type(request).__name__.lower()) as line:
             return await self._ask(line, request)
 
@@ -172,10 +173,12 @@ class RedisData:
             raws = [await line.ask(b"HGET", name, request.keys[0])]
         else:
             raws = await line.ask(b"HMGET", name, *request.keys) if request.keys else []
-        found = [None if raw is None else _stored(raw) for raw in raws]
-        there = tuple([await self._unless_expired(line, one) for one in found])
-        gone = (at for at, one in enumerate(there) if one is None and found[at] is not None)
-        return Fetched(there, tuple(gone))
+        documents = [None if raw is None else _stored(raw) for raw in raws]
+        live = tuple([await self._unless_expired(line, document) for document in documents])
+        gone = (
+            at for at, document in enumerate(live) if document is None and documents[at] is not None
+        )
+        return Fetched(live, tuple(gone))
 
     async def _unless_expired(
         self, line: Line, document: StoredDocument | None
@@ -185,10 +188,10 @@ class RedisData:
         return document if await self._clock.now_ms(line) < document.expires_at_ms else None
 
     async def _scan(self, line: Line, request: Scan) -> Scanned:
-        """Read some documents.
+        """Read the next page of a collection's documents.
 
         The order of a hash belongs to the server process. So a cursor names its process, and a scan
-        that meets another one, for example after a failover, begins again.
+        that meets another one, for example after a failover, starts over.
         """
         name = self._keys_of(request.collection)[_DOCUMENTS]
         count, process = self._page_of(request), await self._process_of(line)
@@ -197,23 +200,23 @@ class RedisData:
             at = _START
         cursor, flat = await line.ask(b"HSCAN", name, at, b"COUNT", count)
         self._learn_size(request.collection, flat[1::2])
-        found = []
+        documents = []
         for key, raw in zip(flat[::2], flat[1::2], strict=True):
             stored = _stored(raw)
             document = stored if request.expired else await self._unless_expired(line, stored)
             if document is not None:
-                found.append((key.decode(), document))
+                documents.append((key.decode(), document))
         following = cursor.decode()
         if following != _START:
             following += _OF + process
-        return Scanned(following, tuple(found))
+        return Scanned(following, tuple(documents))
 
     async def _process_of(self, line: Line) -> str:
         """Return the id of the server process at the end of a connection."""
         if line not in self._processes:
-            found = _RUN_ID.search((await line.ask(b"INFO", b"server")).decode())
-            assert found is not None  # scripts need it, too
-            self._processes[line] = found[1]
+            run_id = _RUN_ID.search((await line.ask(b"INFO", b"server")).decode())
+            assert run_id is not None  # scripts need it, too
+            self._processes[line] = run_id[1]
         return self._processes[line]
 
     async def _write(self, line: Line, request: Write) -> DataReply:
@@ -281,8 +284,8 @@ class RedisData:
         ask |= dict(zip(origin, _origin(request.origin), strict=True))
         channels = (self._keys.record_channel, self._keys.members_channel)
         args: list[Arg] = [*channels, msgspec.json.encode(ask)]
-        for one in request.results:
-            args += (one.key, one.format, one.stamp, one.payload, one.error)
+        for result in request.results:
+            args += (result.key, result.format, result.stamp, result.payload, result.error)
         script = _CONVERT_PART if self._is_partition else _CONVERT
         answer = await line.run(script, names, *args)
         match answer:
@@ -302,7 +305,7 @@ class RedisData:
 
 
 def _origin(origin: Origin) -> tuple[str, str, str, str]:
-    """Convert an origin to arguments of a script."""
+    """Convert a writer's identity and acting version to the arguments that the scripts check."""
     return (origin.id, str(origin.incarnation), origin.generation, str(origin.raised_revision))
 
 

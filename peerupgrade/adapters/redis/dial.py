@@ -1,4 +1,4 @@
-"""Connects to one server, and authenticates."""
+"""Connects to one Redis or Valkey server, and authenticates."""
 
 from __future__ import annotations
 
@@ -26,19 +26,14 @@ async def dial(
     password: str = "",
     db: int = 0,
 ) -> L:
-    """Connect a new line to one server of a store.
+    """Connect an unconnected `Line` object to one Redis server, log in and select the database.
 
-    Args:
-        line: the line.
-        url: of the store.
-        address: of the server; None: the URL names a socket.
-        username: empty if there is only a password.
-        password: empty if the server needs none.
-        db: database.
+    `address` is None if the URL names a Unix socket. `username` is empty if there is only a
+    password, and `password` is empty if the server needs none.
 
     Raises:
-        ReplyError: the server refuses the connection.
-        OSError, ProtocolError: there is none.
+        ReplyError: The server refuses the connection.
+        OSError, ProtocolError: No connection could be made.
     """
     loop = asyncio.get_running_loop()
     if address is None:
@@ -63,10 +58,10 @@ async def dial(
 
 
 def _tls_of(url: StoreUrl) -> ssl.SSLContext:
-    """Make the settings of TLS connections.
+    """Build the TLS context for connections to the store from the options in its URL.
 
     Raises:
-        ConfigError: a file that the URL names cannot be used.
+        ConfigError: A file that the URL names cannot be used.
     """
     try:
         bounded.check_sizes(url.ca_file, url.certificate_file, url.key_file)

@@ -1,4 +1,4 @@
-"""Errors of servers and connections, converted to errors that say what to do."""
+"""Converts the errors of Redis servers and connections to errors that say what to do."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class ReplyError(Exception):
 
     @property
     def code(self) -> str:
-        """First word of the text, for example WRONGPASS."""
+        """The first word of the server's error, for example WRONGPASS."""
         return str(self).partition(" ")[0]
 
     @property
@@ -37,7 +37,10 @@ class ReplyError(Exception):
 
 
 class MovingError(ServerRefusesError):
-    """Another node of a Redis Cluster has the keys, or is about to get them. Nothing was done."""
+    """A Redis Cluster refused a request because its keys are on, or moving to, another server.
+
+    Nothing was done, so the request can be repeated.
+    """
 
 
 class ProtocolError(Exception):
@@ -251,15 +254,13 @@ _CLOSED = _Meaning(
 
 @contextlib.contextmanager
 def redis_errors(url: StoreUrl, doing: str) -> Iterator[None]:
-    """Convert errors of a connection to errors that say what to do.
+    """Convert the Redis and socket errors inside a block to errors that say what to do.
 
-    Args:
-        url: the store, for the message.
-        doing: what was attempted, for the message: "read the record".
+    The message names the store at `url`, and the attempt in `doing`, such as "read the record".
 
     Raises:
-        UnavailableError: it may work later.
-        ConfigError: a setting is wrong.
+        UnavailableError: The attempt may succeed later.
+        ConfigError: A setting is wrong.
     """
     try:
         yield
@@ -268,7 +269,7 @@ def redis_errors(url: StoreUrl, doing: str) -> Iterator[None]:
 
 
 def explained(error: Exception, url: StoreUrl, doing: str) -> PeerUpgradeError:
-    """Return what `redis_errors` raises instead of one of the `CONNECTION_ERRORS`."""
+    """Convert a Redis or socket error to an error that names the store and says what to do."""
     meaning = _meaning(error, url)
     if doing == "connect" and meaning is (_SLOW if url.tls else _CLOSED) and url.kind != "unix":
         port, scheme = ("without", "redis") if url.tls else ("for", "rediss")
@@ -279,25 +280,25 @@ def explained(error: Exception, url: StoreUrl, doing: str) -> PeerUpgradeError:
 
 def _meaning(error: Exception, url: StoreUrl) -> _Meaning:
     if isinstance(error, ReplyError):
-        found = _by_reply(str(error), url)
-        if found is None:
+        known = _by_reply(str(error), url)
+        if known is None:
             return _Meaning(
                 ServerRefusesError,
                 f"replied with an error ({error})",
                 "check whether another program uses the same keys; otherwise report this bug",
             )
-        if issubclass(found.error, UnavailableError):
-            kind = MovingError if found.error is MovingError else ServerRefusesError
-            return replace(found, error=kind, reply=_short(str(error)))
-        return found
+        if issubclass(known.error, UnavailableError):
+            kind = MovingError if known.error is MovingError else ServerRefusesError
+            return replace(known, error=kind, reply=_short(str(error)))
+        return known
     if isinstance(error, ssl.SSLCertVerificationError):
         return _certificate(error)
-    found = next((meaning for kind, meaning in _BY_CAUSE if isinstance(error, kind)), _CLOSED)
+    known = next((meaning for kind, meaning in _BY_CAUSE if isinstance(error, kind)), _CLOSED)
     if isinstance(error, ssl.SSLError) and "CERTIFICATE_REQUIRED" in (error.reason or ""):
-        found = _NO_CERTIFICATE
+        known = _NO_CERTIFICATE
     if isinstance(error, ssl.SSLError) and error.reason:
-        return replace(found, reply=error.reason.replace("_", " ").lower())
-    return found
+        return replace(known, reply=error.reason.replace("_", " ").lower())
+    return known
 
 
 def _certificate(error: ssl.SSLCertVerificationError) -> _Meaning:
@@ -333,10 +334,10 @@ def _by_reply(text: str, url: StoreUrl) -> _Meaning | None:
 
 def _command_in(text: str) -> str:
     """Find the command in an error such as "unknown command 'XADD', with args ..."."""
-    found = re.search(r"['`]([^'`]+)['`]", text)
-    return found[1].upper() if found else "that is needed"
+    quoted = re.search(r"['`]([^'`]+)['`]", text)
+    return quoted[1].upper() if quoted else "that is needed"
 
 
 def _short(text: str) -> str:
-    """Remove the position in a script, and the code ERR."""
+    """Shorten a server's error text by removing the code ERR and the position in a Lua script."""
     return re.sub(r" script: \S+, on .*", "", text).removeprefix("ERR ")

@@ -1,4 +1,4 @@
-"""Converts a cluster that is stored in the first format; see `compat.first_format`."""
+"""Converts what peerupgrade 0.1.0 has stored in Redis; see `compat.first_format`."""
 
 from __future__ import annotations
 
@@ -18,18 +18,22 @@ _SCRIPT = Script("_clock", "_server", "first_format")
 
 
 async def convert_first_format(line: Line, keys: Keys) -> None:
-    """Replace all that is stored about the cluster at once, so nothing can interrupt it.
+    """Convert a cluster's state in Redis from the format of peerupgrade 0.1.0 to today's.
+
+    One script replaces all of it, so an interruption cannot leave it half converted.
 
     Raises:
-        ServerRefusesError: a node of an older release still runs.
-        DataError: something cannot be read.
+        ServerRefusesError: A node of an older release still runs.
+        DataError: A stored value cannot be read.
     """
     names = (keys.record, keys.members, keys.steps, keys.lock, keys.collections)
     answer = await line.run(_SCRIPT, names, "")
     while answer[0] == "read":  # again, if it has changed meanwhile
         _, digest, *hashes = answer
-        found = (dict(zip(flat[::2], flat[1::2], strict=True)) for flat in hashes)
-        answer = await line.run(_SCRIPT, names, digest, msgspec.json.encode(convert_store(*found)))
+        contents = (dict(zip(flat[::2], flat[1::2], strict=True)) for flat in hashes)
+        answer = await line.run(
+            _SCRIPT, names, digest, msgspec.json.encode(convert_store(*contents))
+        )
         if answer[0] == "converted":
             _log.info(
                 "What an older release of peerupgrade had stored for cluster %r was converted.",

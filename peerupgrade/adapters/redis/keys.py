@@ -1,4 +1,4 @@
-"""Names of the keys and channels of a cluster."""
+"""The names of a cluster's keys and pub/sub channels in Redis."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ BOOKS = ("told", "told-url", "raises", "commands")  # see `ports.Store.read_note
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """Names of the keys and channels; their braces put all keys into the same slot."""
+    """The names of one cluster's keys and pub/sub channels in Redis.
+
+    All contain the cluster's name in braces, so a Redis Cluster keeps them on the same server.
+    """
 
     cluster: str
 
@@ -32,51 +35,51 @@ class Keys:
 
     @property
     def record(self) -> str:
-        """A hash: the cluster record, and internal fields of the scripts."""
+        """The key of the hash with the cluster's state, and with internal fields of the scripts."""
         return self._named("record")
 
     @property
     def members(self) -> str:
-        """A hash: id -> member."""
+        """The key of the hash that maps the name of each member to its state."""
         return self._named("members")
 
     @property
     def excluded(self) -> str:
-        """A hash: id -> tombstone."""
+        """The key of the hash that records, by name, the members that were removed by force."""
         return self._named("excluded")
 
     @property
     def history(self) -> str:
-        """A stream."""
+        """The key of the stream that logs the changes of the cluster."""
         return self._named("history")
 
     def notes(self, book: str) -> str:
-        """Return the name of a hash in which masters note something for each other."""
+        """Return the key of a hash in which nodes keep notes, such as sent notifications."""
         return self._named(book)
 
     @property
     def lock(self) -> str:
-        """A string on every lock server: the token of the master."""
+        """The key of the master's lock on every lock server. Its value is the master's token."""
         return self._named("lock")
 
     @property
     def epoch(self) -> str:
-        """A string on every lock server: the highest epoch that it knows."""
+        """The key under which each lock server keeps the highest master number (epoch) it knows."""
         return self._named("epoch")
 
     @property
     def writers(self) -> str:
-        """A hash, only in a partition: id -> the incarnation that may write."""
+        """The key of the hash, in each data partition, of the members that may write there."""
         return self._named("writers")
 
     @property
     def probe(self) -> str:
-        """A key that tests whether the server accepts writes."""
+        """The key that is used to test whether the server accepts writes."""
         return self._named("probe")
 
     @property
     def kinds(self) -> dict[str, str]:
-        """Types of all keys except those of the shared data."""
+        """The expected Redis type of each of the cluster's keys, except those of shared data."""
         hashes = (self.record, self.members, self.excluded, self.steps, *map(self.notes, BOOKS))
         return {
             **dict.fromkeys(hashes, "hash"),
@@ -88,58 +91,58 @@ class Keys:
 
     @property
     def control(self) -> tuple[str, ...]:
-        """Keys of every script about the record and the members."""
+        """The keys that are passed to every Lua script about the cluster's state and members."""
         return (self.record, self.members, self.excluded, self.history, self.lock)
 
     @property
     def collections(self) -> str:
-        """A set: the names of all collections."""
+        """The key of the set with the names of all collections of shared data."""
         return self._named("collections")
 
     @property
     def steps(self) -> str:
-        """A hash: progress of the application's hooks."""
+        """The key of the hash with the progress of the application's hooks and migrations."""
         return self._named("steps")
 
     def records(self, collection: str) -> str:
-        """A hash: key -> record."""
+        """Return the key of the hash that holds the documents of a collection."""
         return self._named(f"data:{collection}")
 
     def data(self, collection: str) -> tuple[str, ...]:
-        """Return the keys of every script about shared data, in the order of `_data.lua`."""
-        parts = ("about", "expiry", "parked", "skipped")
-        named = (self._named(f"{part}:{collection}") for part in parts)
+        """Return the keys that Lua scripts need for a collection, in the order of `_data.lua`."""
+        kinds = ("about", "expiry", "parked", "skipped")
+        named = (self._named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)
 
     @property
     def record_channel(self) -> str:
-        """Channel of all nodes."""
+        """The pub/sub channel on which all nodes hear about changes of the cluster's state."""
         return self._named("record!")
 
     def node_channel(self, node_id: str) -> str:
-        """Return the channel of one node."""
+        """Return the pub/sub channel for messages to one node."""
         return f"{self.record_channel}{node_id}"
 
     @property
     def members_channel(self) -> str:
-        """Channel of the master."""
+        """The pub/sub channel on which the master hears about changes of members."""
         return self._named("members!")
 
 
 def slot_of(cluster: str) -> int:
-    """Return the slot of a Redis Cluster that has the keys of a cluster of nodes."""
+    """Return the Redis Cluster hash slot of the keys that belong to this cluster name."""
     return crc_hqx(cluster.encode(), 0) % CLUSTER_SLOTS
 
 
 @lru_cache(maxsize=8)
 def partition_names(cluster: str, layout: Layout) -> Sequence[str]:
-    """Return the names under which the partitions of a layout have their keys.
+    """Return the name that each partition of the shared data uses in its Redis keys.
 
-    The names are chosen so that the slots of the partitions are evenly spaced. So each primary of a
-    Redis Cluster gets its share of them.
+    The names are chosen so that the hash slots of the partitions are evenly spaced. So each primary
+    of a Redis Cluster gets its share of them.
     """
     partitions = layout.partitions
-    share, found = CLUSTER_SLOTS / partitions, dict[int, str]()
+    share, names = CLUSTER_SLOTS / partitions, dict[int, str]()
     series = f"{cluster}/{partitions}"
     if layout.number:
         series += f".{layout.number}.{layout.generation}"
@@ -147,7 +150,7 @@ def partition_names(cluster: str, layout: Layout) -> Sequence[str]:
         name = f"{series}.{number}"
         partition, place = divmod(slot_of(name) / share, 1)
         if 0.4 < place < 0.6:
-            found.setdefault(int(partition), name)
-            if len(found) == partitions:
+            names.setdefault(int(partition), name)
+            if len(names) == partitions:
                 break
-    return [found[partition] for partition in range(partitions)]
+    return [names[partition] for partition in range(partitions)]

@@ -5,7 +5,7 @@ libraries do around a command (a pool, a lock, a timeout and a task per write) t
 command itself.
 
 Commands are sent immediately, and replies arrive in the order of the commands. After any failure
-the line is lost: commands without a reply may or may not have been executed.
+the connection is given up, and commands without a reply may or may not have been executed.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ _pack = cast("Callable[[Sequence[Arg]], bytes]", pack_command)
 
 
 class Line(asyncio.Protocol):
-    """One connection; `RedisLink.connect` opens it.
+    """One connection to a Redis or Valkey server. `RedisLink.connect` opens it.
 
     Args:
-        timeout_s: limit for each reply, after which the line is lost.
-        binary: replies are bytes instead of text.
+        timeout_s: The limit for each reply, after which the connection is given up.
+        binary: Whether replies are bytes instead of text.
 
     Attributes:
-        lost: done once the line is lost, with the reason.
-        received_at_s: when the last data arrived, by the clock of the event loop.
+        lost: A future that is done once the connection is lost. Its result is the reason.
+        received_at_s: When the last data arrived, by the clock of the event loop.
     """
 
     def __init__(self, timeout_s: float, *, binary: bool = False) -> None:
@@ -64,30 +64,32 @@ class Line(asyncio.Protocol):
         """Send a command, at most once, and return the reply.
 
         Raises:
-            ReplyError: the server replied with an error.
-            OSError, ProtocolError: the line is lost.
+            ReplyError: The server replied with an error.
+            OSError, ProtocolError: The connection is lost.
         """
         return await self.begin(*command)
 
     def begin(self, *command: Arg) -> asyncio.Future[Any]:
-        """Send a command now, and return its future reply; errors as for `ask`.
+        """Send a Redis command at once, and return a future for its reply.
 
-        Nobody has to wait for it.
+        The caller need not await the future. The errors are those of `ask`.
         """
         self._send(_pack(command))
         return self._expect_reply()
 
     def post(self, *command: Arg) -> None:
-        """Send a command whose reply is ignored, and has no deadline until another command has.
+        """Send a Redis command and ignore its reply.
+
+        No timer is started for it, so a missing reply is noticed only once another command waits.
 
         Raises:
-            OSError, ProtocolError: the line is lost.
+            OSError, ProtocolError: The connection is lost.
         """
         self._send(_pack(command))
         self._pending.append((self._loop.time() + self._timeout_s, self._ignored))
 
     def begin_all(self, *commands: Sequence[Arg]) -> list[asyncio.Future[Any]]:
-        """Send commands together, which takes no longer than one; otherwise as `begin`."""
+        """Send several Redis commands in one write, and return a future for each reply."""
         self._send(b"".join(map(_pack, commands)))
         return [self._expect_reply() for _ in commands]
 
@@ -99,7 +101,10 @@ class Line(asyncio.Protocol):
         return reply
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
-        """Run a script once; errors as for `ask`."""
+        """Run a Lua script once and return its reply; send its source only if the server lacks it.
+
+        The errors are those of `ask`.
+        """
         try:
             try:
                 reply = await self.ask(b"EVALSHA", script.sha, len(keys), *keys, *args)
@@ -120,7 +125,10 @@ class Line(asyncio.Protocol):
         self._transport.write(packed)
 
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
-        """Call `receive` with each message of some channels; errors as for `ask`."""
+        """Subscribe to pub/sub channels, and call `receive` with each of their messages.
+
+        The errors are those of `ask`.
+        """
         for channel in channels:
             self._receivers.setdefault(channel, []).append(receive)
         for reply in self.begin_all(*((b"SUBSCRIBE", channel) for channel in channels)):
@@ -142,7 +150,7 @@ class Line(asyncio.Protocol):
     # --- replies ----------------------------------------------------------------------------------
 
     def received(self, reply: Any) -> None:
-        """Handle a message, or a reply, which belongs to the oldest pending command."""
+        """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command."""
         if isinstance(reply, PushNotification) and reply[0] == "message":
             _, channel, text = reply
             for receive in tuple(self._receivers[channel]):
@@ -159,7 +167,7 @@ class Line(asyncio.Protocol):
             future.set_result(reply)
 
     def lose(self, reason: Exception) -> None:
-        """Give the line up, and fail all pending commands."""
+        """Abort the connection, and fail all pending commands with `reason`."""
         if self.lost.done():
             return
         self.lost.set_result(reason)
@@ -172,7 +180,10 @@ class Line(asyncio.Protocol):
             self._timer.cancel()
 
     def _check_deadline(self) -> None:
-        """Check the oldest pending command; one timer serves them all, and is rarely set."""
+        """Abort the connection if the oldest pending command has had no reply in time.
+
+        One timer serves all commands, so it rarely has to be set.
+        """
         self._timer = None
         if not self._pending:
             return
@@ -185,11 +196,11 @@ class Line(asyncio.Protocol):
     # --- asyncio.Protocol -------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport."""
+        """Keep the transport that asyncio provides once the connection is open."""
         self._transport = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        """Handle all complete replies."""
+        """Parse bytes from the server, and handle every reply that is now complete."""
         self.received_at_s = self._loop.time()
         self._reader.feed(data)
         try:

@@ -1,10 +1,14 @@
-"""The master's lock on one Redis or Valkey server.
+"""Takes, extends and releases the master's lock on one Redis or Valkey server.
+
+This is the part of Redlock that concerns a single server. `core/mastership/election.py` counts the
+votes, and says where our algorithm differs.
 
 Theory of operation: a call never takes longer than `lock_timeout_s`, whatever the server does. A
 separate task opens the connection and continues after a call has timed out, so that the next call
 can use it. The connection is dropped after any error, because only a new one shows whether the
 server has restarted. A restarted server may have forgotten a lock, so it only votes after every
-such lock would have expired (R30).
+such lock would have expired (R30). Redlock calls this a delayed restart; here the client enforces
+it, from the server's uptime.
 """
 
 from __future__ import annotations
@@ -45,23 +49,26 @@ _UPTIME_ERROR_S = 1.0  # servers report their uptime in whole seconds
 
 @dataclass(frozen=True, slots=True)
 class _Voter:
-    """A connected server. `votes_at_s`: when it may vote, by the clock of the event loop."""
+    """A connection to a lock server, and the event loop time from which it may grant the lock."""
 
     line: Line
     votes_at_s: float
 
 
 class RedisLockServer:
-    """`ports.LockServer` with a Redis or Valkey server.
+    """One Redis or Valkey server that votes in the master's election, by granting a lock.
+
+    It implements `ports.LockServer`.
 
     Args:
-        link: connects to the server.
-        cluster: name of the cluster.
-        ttl_s: duration of the lock, the same on every node.
-        is_store: the server is also the store, so the lock's messages go to its channel.
+        link: Opens connections to the server.
+        cluster: The name of the cluster.
+        ttl_s: The duration of the lock, which must be the same on every node.
+        is_store: Whether the server is also the store, which broadcasts the heartbeats of the
+            master and the release of the lock.
 
     Attributes:
-        failure: why the last request was not answered; None if it was.
+        failure: Why the last request was not answered; None if it was.
     """
 
     def __init__(self, link: RedisLink, cluster: str, *, ttl_s: float, is_store: bool) -> None:
@@ -76,7 +83,10 @@ class RedisLockServer:
         self.failure: Failed | None = None
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Send a request, at most once. `answered` is False if there was no reply in time."""
+        """Ask the server once to grant, extend or release the master's lock.
+
+        The reply's `answered` is False if the server did not answer in time.
+        """
         try:
             async with asyncio.timeout(self._timeout_s), self._calling:
                 reply = await self._call(request)
@@ -148,7 +158,7 @@ class RedisLockServer:
                 return [token, self._channel]
 
     def _set_failure(self, failure: Failed) -> None:
-        """Keep a failure, and log it if it is a new one."""
+        """Remember why the lock server has failed, and log the reason if it is new."""
         if failure != self.failure:
             _log.warning("%s", failure)
         self.failure = failure
@@ -163,7 +173,7 @@ class RedisLockServer:
 
 
 def _wait_before_voting_s(facts: ServerFacts, ttl_s: float) -> float:
-    """Compute how long a lock could still be valid that the server has forgotten."""
+    """Return how long a restarted server must not grant the lock, as it may have forgotten one."""
     if facts.appendonly and facts.appendfsync == "always":
         return 0.0
     return max(0.0, ttl_s + _UPTIME_ERROR_S - facts.uptime_s)

@@ -1,6 +1,7 @@
-"""A store whose shared data has partitions, which may be on several servers of a Redis Cluster.
+"""A store whose shared data is split into partitions, for the servers of a Redis Cluster.
 
-The questions of each request are in `core/data/partition_requests.py`; here they are asked.
+`core/data/partition_requests.py` breaks each request down into questions to single partitions. This
+module sends those questions.
 """
 
 from __future__ import annotations
@@ -16,18 +17,22 @@ from peerupgrade.core.messages.replies import Failed, Reply, Stale
 from peerupgrade.core.messages.requests import Fetch, ReadRecord, Request, Scan, Write
 from peerupgrade.core.model.partitions import Layout, Place
 
-_AT_ONCE = 32  # questions of one request to partitions
+_AT_ONCE = 32  # the most partitions that one request asks at the same time
 _BY_KEY = (Write, Fetch, Scan)
-_CLOSED_S, _CLOSED_POLL_S = 5.0, 0.005  # nobody may write for a moment (R39)
+# Writes are refused for a moment while the number of partitions changes, so that each document is
+# written in one place only (R39).
+_CLOSED_S, _CLOSED_POLL_S = 5.0, 0.005
 
 
 class PartitionedStore:
-    """`ports.Store` that also uses the partitions of the shared data, once there are any.
+    """A store that routes requests for shared data to the partitions that hold it, if any.
+
+    It implements `ports.Store`.
 
     Args:
-        store: the cluster's own store.
-        cluster: name of the cluster.
-        connect: makes the store of a partition, from the name under which it has its keys.
+        store: The store with the cluster's own state.
+        cluster: The name of the cluster.
+        connect: Makes the store of a partition, given the name that the partition uses in its keys.
     """
 
     def __init__(
@@ -41,7 +46,10 @@ class PartitionedStore:
         self.read_notes, self.write_notes = store.read_notes, store.write_notes
 
     async def call(self, request: Request) -> Reply:
-        """See `ports`. Writes wait while the shared data gets another layout."""
+        """Send a request to the cluster's store, or to the partitions that it concerns.
+
+        A write waits for a moment while the number of partitions is being changed.
+        """
         if isinstance(request, _BY_KEY) and self._store.has_all_data:
             reply = await self._store.call(request)
             if reply != Stale("layout"):
@@ -62,12 +70,13 @@ class PartitionedStore:
         record = self._store.newest
         if record is not None and record.layouts != self._layouts:
             self._layouts = record.layouts
-            self._partitions = {  # in other layouts, no record is any longer
+            self._partitions = {  # other layouts no longer hold any documents
                 place: store
                 for place, store in self._partitions.items()
                 if place.layout in record.layouts
             }
-        places = asyncio.Semaphore(_AT_ONCE)  # of its own: others must not wait for a hung server
+        # Each request has its own limit, so that others do not wait for a hung server.
+        places = asyncio.Semaphore(_AT_ONCE)
         asking = dialogue(request, record)
         replies: Sequence[Reply] | None = None
         while True:
@@ -76,7 +85,7 @@ class PartitionedStore:
             except StopIteration as end:
                 reply: Reply = end.value
                 return reply
-            replies = await asyncio.gather(*(self._ask(one, places) for one in questions))
+            replies = await asyncio.gather(*(self._ask(question, places) for question in questions))
 
     async def _ask(self, question: Question, places: asyncio.Semaphore) -> Reply:
         if question.place is None:
@@ -91,5 +100,5 @@ class PartitionedStore:
         return self._partitions[place]
 
     async def aclose(self) -> None:
-        """Close the connections of the cluster's own store; those of partitions are shared."""
+        """Close the connections to the cluster's own store. `Servers` closes the partitions'."""
         await self._store.aclose()

@@ -1,7 +1,7 @@
-"""An ordinary client of the store, to see what other programs see.
+"""Opens an ordinary redis-py client, to examine the store as other programs see it.
 
-It is redis-py, set up to repeat no command. The own connections of a node (`line`) are faster, and
-only for its own requests.
+The client is set up to repeat no command. A node's own connections (see `line`) are faster, but
+serve only its own requests.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _CODES: Mapping[type[RedisError], str] = {NoPermissionError: "NOPERM", OutOfMemo
 
 @asynccontextmanager
 async def open_client(link: RedisLink) -> AsyncIterator[Redis]:
-    """Open a client of the primary; use it within `redis_errors`.
+    """Open a redis-py client for the store's primary server. Use it within `redis_errors`.
 
     Raises:
-        ReplyError: the server refused a command.
+        ReplyError: The server refused a command.
     """
     url, address = link.url, await link.find_primary()
     # Older releases of redis-py do not have this argument.

@@ -1,4 +1,4 @@
-"""Checks whether a server is suitable for the cluster record."""
+"""Checks whether a Redis or Valkey server is configured safely enough to be a cluster's store."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ _COUNTS_REPLICAS = (6, 2, 7)
 
 @dataclass(frozen=True)
 class ServerFacts:
-    """Information that a server gives about itself.
+    """The version, role and configuration that a Redis or Valkey server reports about itself.
 
     Attributes:
-        appendfsync: empty if the server does not allow CONFIG.
-        needs_replicas: `min-replicas-to-write` is set.
-        connections_max: `maxclients`; 0 if the server does not report it.
+        appendfsync: The setting of that name; empty if the server does not allow CONFIG.
+        needs_replicas: Whether `min-replicas-to-write` is set.
+        connections_max: The setting `maxclients`; 0 if the server does not report it.
     """
 
     product: Literal["redis", "valkey"]
@@ -39,7 +39,7 @@ class ServerFacts:
 
 @dataclass(frozen=True)
 class ServerProblem:
-    """A configuration that loses data (`error`) or can lose data (`warning`)."""
+    """A flaw in a server's configuration that loses data (`error`) or can do so (`warning`)."""
 
     level: Literal["error", "warning"]
     text: str
@@ -47,7 +47,7 @@ class ServerProblem:
 
 
 async def preflight(line: Line) -> ServerFacts:
-    """Ask a server for its facts; call it within `redis_errors`."""
+    """Read a server's version, role and configuration. Call this within `redis_errors`."""
     text: str = await line.ask("INFO")
     info = dict(entry.split(":", 1) for entry in text.splitlines() if ":" in entry)
     valkey_version = info.get("valkey_version")
@@ -70,17 +70,20 @@ async def preflight(line: Line) -> ServerFacts:
 
 async def _appendfsync(line: Line) -> str:
     try:
-        found: dict[str, str] = await line.ask("CONFIG", "GET", "appendfsync")
+        config: dict[str, str] = await line.ask("CONFIG", "GET", "appendfsync")
     except ReplyError:  # managed servers often forbid CONFIG
         return ""
-    return found.get("appendfsync", "")
+    return config.get("appendfsync", "")
 
 
 def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
-    """List how the server loses shared data without an error; masters log this at their start."""
-    found: list[ServerProblem] = []
+    """List the settings by which a server can lose shared data without reporting an error.
+
+    A node logs these when it connects to a lock server.
+    """
+    losses: list[ServerProblem] = []
     if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:
-        found.append(
+        losses.append(
             ServerProblem(
                 "warning",
                 "the server ignores min-replicas-to-write in scripts, so a failover can lose"
@@ -89,35 +92,35 @@ def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
             )
         )
     if facts.maxmemory_bytes > 0 and facts.maxmemory_policy != "noeviction":
-        found.append(
+        losses.append(
             ServerProblem(
                 "error",
                 f"the server evicts keys when its memory is full ({facts.maxmemory_policy})",
                 "set maxmemory-policy noeviction",
             )
         )
-    return found
+    return losses
 
 
 def problems(facts: ServerFacts) -> list[ServerProblem]:
-    """List what makes a server unsuitable, or less safe, for the cluster record."""
-    found: list[ServerProblem] = []
+    """List everything that makes a server unsuitable, or less safe, as a cluster's store."""
+    flaws: list[ServerProblem] = []
     if facts.version < OLDEST_VERSION:
         version = ".".join(map(str, facts.version))
-        found.append(
+        flaws.append(
             ServerProblem("error", f"the server is {facts.product} {version}", "use 6.2 or newer")
         )
     if facts.role == "replica":
-        found.append(
+        flaws.append(
             ServerProblem(
                 "error",
                 "the server is a replica and accepts no writes",
                 "give the URL of the primary, or of its Sentinels",
             )
         )
-    found += silent_losses(facts)
+    flaws += silent_losses(facts)
     if not facts.appendonly:
-        found.append(
+        flaws.append(
             ServerProblem(
                 "warning",
                 "the server does not log writes, so a crash loses the latest ones",
@@ -125,7 +128,7 @@ def problems(facts: ServerFacts) -> list[ServerProblem]:
             )
         )
     elif facts.appendfsync not in ("always", ""):
-        found.append(
+        flaws.append(
             ServerProblem(
                 "warning",
                 f"a machine crash loses the latest writes (appendfsync {facts.appendfsync})",
@@ -133,11 +136,11 @@ def problems(facts: ServerFacts) -> list[ServerProblem]:
             )
         )
     if facts.connected_replicas > 0 and not facts.needs_replicas:
-        found.append(
+        flaws.append(
             ServerProblem(
                 "warning",
                 "the server still accepts writes when it is cut off from its replicas",
                 "set min-replicas-to-write 1 and a small min-replicas-max-lag",
             )
         )
-    return found
+    return flaws

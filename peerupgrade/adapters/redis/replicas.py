@@ -1,4 +1,4 @@
-"""Waits until the replicas have a write."""
+"""Waits until the replicas of a Redis server have received a write."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ class Replicas:
     """How many replicas must confirm a write, and how long that may take.
 
     Attributes:
-        least: this many; 0: one, if there are any.
-        wait_ms: time for them to confirm.
+        least: The number of replicas that must confirm. With 0 it is one, if there are any.
+        wait_ms: The time that they have to confirm.
     """
 
     least: int = 0
     wait_ms: int = 500
 
     def needed_of(self, connected: int) -> int:
-        """Return how many must confirm, if so many are connected."""
+        """Return how many replicas must confirm a write, given how many are connected."""
         return self.least or min(1, connected)
 
     async def confirm(self, line: Line, needed: int) -> int:
-        """Return how many replicas have all writes of this connection."""
+        """Wait for `needed` replicas to get this connection's writes; return how many have them."""
         return int(await line.ask(b"WAIT", needed, self.wait_ms)) if needed else 0

@@ -1,4 +1,4 @@
-"""Lua scripts of the adapters."""
+"""Loads the Lua scripts that enforce the store's rules inside Redis."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ from importlib import resources
 
 
 class Script:
-    """A script. Servers know it by its hash, so it is only sent once to each.
+    """A Lua script for Redis, joined together from files in `lua/`.
 
-    Args:
-        files: names of the files in `lua/` that it consists of.
+    Servers know a script by its hash, so its source is sent to each server only once.
     """
 
     def __init__(self, *files: str) -> None:
@@ -20,7 +19,7 @@ class Script:
         self.sha = hashlib.sha1(self.source.encode(), usedforsecurity=False).hexdigest()
 
     def unknown_command(self, error: str) -> str:
-        """Return the command that the server does not know, if that is the error; else ""."""
+        """If the script failed because the server lacks a command, return its name, or else ""."""
         line = re.search(r"user_script: ?(\d+)", error)
         if line is None or not re.search(r"unknown (\w+ )?command called", error, re.IGNORECASE):
             return ""

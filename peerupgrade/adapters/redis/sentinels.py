@@ -29,11 +29,11 @@ L = TypeVar("L", bound=Line)
 
 
 class _Primary(NamedTuple):
-    """A primary as a Sentinel knows it.
+    """The primary Redis server as one Sentinel knows it.
 
     Attributes:
-        epoch: grows with each failover.
-        is_leaving: another server is about to take its place.
+        epoch: Sentinel's configuration epoch, which grows with each failover.
+        is_leaving: Whether another server is about to take its place.
     """
 
     epoch: int
@@ -42,10 +42,9 @@ class _Primary(NamedTuple):
 
 
 class Sentinels:
-    """The Sentinels of a store.
+    """Finds a store's primary server through Redis Sentinel, and follows its failovers.
 
-    Args:
-        url_of: returns the current URL of the store.
+    `url_of` returns the current URL of the store.
     """
 
     def __init__(self, url_of: Callable[[], StoreUrl]) -> None:
@@ -53,12 +52,12 @@ class Sentinels:
         self._lines = WeakKeyDictionary[Line, _Primary]()
 
     async def attach(self, line: L, timeout_s: float) -> L:
-        """Connect a new line to the primary.
+        """Connect an unconnected `Line` object to the primary that the Sentinels name.
 
         Raises:
-            UnavailableError: there is none now.
-            ConfigError: the Sentinels do not know the service.
-            ReplyError, OSError, ProtocolError: as for `dial`.
+            UnavailableError: There is no usable primary now.
+            ConfigError: The Sentinels do not know the service.
+            ReplyError, OSError, ProtocolError: These are raised as in `dial`.
         """
         url, primary = self._url_of(), await self._find(timeout_s / 2)
         address = primary.address
@@ -85,13 +84,13 @@ class Sentinels:
         )
 
     async def find_primary(self, timeout_s: float) -> Address:
-        """Return the address of the primary; errors as for `attach`."""
+        """Ask the Sentinels for the primary's address. The errors are those of `attach`."""
         return (await self._find(timeout_s)).address
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
-        """Meanwhile, close connections to a primary as soon as a Sentinel replaces it."""
-        tasks = [asyncio.create_task(self._follow(one)) for one in self._url_of().hosts]
+        """Watch the Sentinels during a block, and close connections to a primary they replace."""
+        tasks = [asyncio.create_task(self._follow(host)) for host in self._url_of().hosts]
         try:
             yield
         finally:
@@ -124,10 +123,11 @@ class Sentinels:
     async def _find(self, timeout_s: float) -> _Primary:
         """Return the newest primary that the Sentinels know.
 
-        A single one may have been cut off, and still name the old primary, so a majority is asked.
+        A single Sentinel may have been cut off, and still name the old primary, so a majority is
+        asked.
         """
         url = self._url_of()
-        asking = {asyncio.create_task(self._ask_at(one, timeout_s)) for one in url.hosts}
+        asking = {asyncio.create_task(self._ask_at(host, timeout_s)) for host in url.hosts}
         answers: list[_Primary] = []
         errors: list[BaseException] = []
         waiting, limit_s = asking, None
@@ -136,10 +136,10 @@ class Sentinels:
                 done, waiting = await asyncio.wait(
                     waiting, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED
                 )
-                for one in done:
-                    error = one.exception()
+                for task in done:
+                    error = task.exception()
                     if error is None:
-                        answers.append(one.result())
+                        answers.append(task.result())
                     else:
                         errors.append(error)
                 if not done:
@@ -147,8 +147,8 @@ class Sentinels:
                 if len(answers) > len(asking) // 2:
                     limit_s = _LATE_S
         finally:
-            for one in waiting:
-                one.cancel()
+            for task in waiting:
+                task.cancel()
             await asyncio.gather(*waiting, return_exceptions=True)  # closes their connections
         if answers:
             return max(answers)
@@ -166,7 +166,9 @@ class Sentinels:
             return await self._ask(line)
 
     async def _ask(self, line: Line) -> _Primary:
-        """Ask for the primary. Only the second answer is right during a failover.
+        """Ask one Sentinel for the primary's address, its epoch, and whether it is being replaced.
+
+        The address comes from a second command, because the first is outdated during a failover.
 
         The epoch is asked for first: it may then be too old for the address, but never too new.
         """
@@ -182,7 +184,8 @@ class Sentinels:
     async def _open(self, address: Address, timeout_s: float) -> Line:
         """Connect to a Sentinel, which may have a password of its own, that of the store, or none.
 
-        One that has none refuses any.
+        A Sentinel without a password refuses every password, so the possibilities are tried in
+        turn.
         """
         url = self._url_of()
         known = [("", "")]

@@ -1,8 +1,8 @@
-"""Connections to the servers of the partitions. Partitions on the same server share them.
+"""Shares connections among the partitions of shared data that are on the same Redis server.
 
-Theory of operation: partitions are many, servers few. A partition looks up which server has its
-keys, and then uses the connections to that server. After an error that another server may explain,
-it looks again.
+Theory of operation: there are many partitions, but only a few servers. A partition looks up which
+server has its keys, and then uses the connections to that server. After an error that suggests that
+the keys have moved, it looks the server up again.
 """
 
 from __future__ import annotations
@@ -19,17 +19,18 @@ _LANES = 4  # for each purpose, so that a large reply does not delay all other r
 
 
 class Servers:
-    """The connections that a node has for all partitions."""
+    """A node's pool of connections to the Redis servers that hold partitions of shared data."""
 
     def __init__(self) -> None:
         self._clients: dict[tuple[Address | None, float, bool, int], StoreClient] = {}
         self._is_closed = False
 
     async def client_of(self, link: RedisLink, *, timeout_s: float, binary: bool) -> StoreClient:
-        """Return the client of the server that has the keys of a link now.
+        """Return the shared client for the server that currently holds the link's key.
 
         Raises:
-            UnavailableError, ConfigError: as for the link.
+            UnavailableError: No server can be used now.
+            ConfigError: A setting is wrong, for example the password.
         """
         address = await self._find(link)
         key = (address, timeout_s, binary, crc32(link.slot_key.encode()) % _LANES)
@@ -38,12 +39,12 @@ class Servers:
                 link.access, timeout_s=link.timeout_s, slot_key=link.slot_key, server=address
             )
             self._clients[key] = StoreClient(to_server, timeout_s=timeout_s, binary=binary)
-            if self._is_closed:  # in the meantime
+            if self._is_closed:  # the pool was closed during the lookup
                 await self._clients[key].aclose()
         return self._clients[key]
 
     async def _find(self, link: RedisLink) -> Address | None:
-        """Return the address of a node of a Redis Cluster; None if the URL names the server."""
+        """Find the Redis Cluster server that holds a link's key; None for other stores."""
         if link.url.kind != "cluster":
             return None
         for (address, *_), client in tuple(self._clients.items()):
@@ -63,7 +64,7 @@ class Servers:
 
 
 class PartitionClient(StoreClient):
-    """`StoreClient` for the keys of a partition, with the connections of its server."""
+    """A client for one data partition, which borrows the shared connections to its server."""
 
     def __init__(
         self, servers: Servers, link: RedisLink, *, timeout_s: float, binary: bool = False
@@ -73,7 +74,7 @@ class PartitionClient(StoreClient):
         self._server: StoreClient | None = None
 
     async def begin(self, doing: str) -> Shared:
-        """Begin a request; see `StoreClient`."""
+        """Return a connection for a request, after looking up the partition's server if needed."""
         if self._server is None:
             self._server = await self._servers.client_of(
                 self._link, timeout_s=self._timeout_s, binary=self._binary
@@ -85,7 +86,7 @@ class PartitionClient(StoreClient):
             raise
 
     async def end(self, shared: Shared, doing: str, error: BaseException | None) -> None:
-        """End a request; see `StoreClient`."""
+        """Give back a connection, and forget the server if the error suggests that keys moved."""
         if isinstance(error, CONNECTION_ERRORS) and not (
             isinstance(error, ReplyError) and not error.may_be_elsewhere
         ):

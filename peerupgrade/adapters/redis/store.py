@@ -1,4 +1,4 @@
-"""The shared storage area in Redis or Valkey.
+"""The cluster's store, implemented with Lua scripts on a Redis or Valkey server.
 
 Theory of operation: every request is one script, run once. Its reply contains a status, the
 identity of the server, the number of its replicas, the current cluster record, and data that
@@ -133,9 +133,9 @@ _PLAIN: Mapping[str, Callable[[View], Reply]] = {
     "conflict": Conflict,
     "fenced": Fenced,
 }
-_WRITTEN = ("done", "changed", "claimed")  # other answers say that nothing was
+_WRITTEN = ("done", "changed", "claimed")  # with any other status, nothing was written
 _HINT = "check whether another program uses the same keys"
-# These fail unless they are durable.
+# These requests fail unless the replicas confirm them, because their callers rely on the result.
 _ACKNOWLEDGED = (
     SetHold,
     ReleaseHold,
@@ -153,22 +153,24 @@ _MOVING_S, _MOVING_POLL_S = 5.0, 0.05  # a slot of a Redis Cluster is moved with
 
 
 class RedisStore:
-    """`ports.Store` with a Redis or Valkey server.
+    """The cluster's store on a Redis or Valkey server. It implements `ports.Store`.
 
     Args:
-        link: connects to the server.
-        cluster: name of the cluster.
-        min_replicas: replicas that must confirm a durable write; 0: one, if there are any.
-        timeout_s: limit for each reply.
-        wait_ms: time for the replicas to confirm.
-        servers: for a partition of the shared data, which shares their connections; None: this is
-            the cluster's own store.
-        converts: whether to convert what an older release has stored.
+        link: Opens connections to the server.
+        cluster: The name of the cluster.
+        min_replicas: The number of replicas that must confirm a durable write. With 0 it is one, if
+            there are any.
+        timeout_s: The limit for each reply.
+        wait_ms: The time that the replicas have to confirm.
+        servers: The shared connections, if this object handles a partition of the shared data. It
+            is None for the cluster's own store.
+        converts: Whether to convert what an older release has stored.
 
     Attributes:
-        client: for messages, and for requests about the cluster that do not wait for replicas.
-        known: the last record that was read or broadcast.
-        newest: the record that says where shared data is; None before the first reply.
+        client: The connection for broadcasts, and for requests about the cluster that do not wait
+            for replicas.
+        known: The last cluster record that was read or broadcast.
+        newest: The cluster record that says where shared data is; None before the first reply.
     """
 
     def __init__(
@@ -212,21 +214,23 @@ class RedisStore:
         self._members: Mapping[str, Member] = {}  # of the last snapshot, by their stored text
 
     def learn(self, record: ClusterRecord) -> None:
-        """Take note of a record that was read or broadcast, so that replies need not contain it."""
+        """Remember the latest cluster record, so that the server can omit it from its replies."""
         self.known = record
         self.newest = latest_placing(self.newest, record)
 
     @property
     def has_all_data(self) -> bool:
-        """True if the shared data is in this store, as far as the newest record says."""
+        """True if all shared data is in this store instead of partitions, as far as is known."""
         newest = self.newest
         return newest is None or (newest.repartition is None and newest.data_layout.is_own_store)
 
     async def call(self, request: Request) -> Reply:
-        """Send a request, at most once; wait while a Redis Cluster moves the keys.
+        """Run a request on the store at most once, and return its reply or `Failed`.
+
+        While a Redis Cluster is moving the keys and refuses the request, this waits and retries.
 
         Raises:
-            ConfigError: the settings are wrong.
+            ConfigError: The settings are wrong.
         """
         is_poll = self._is_partition and isinstance(request, ReadSnapshot)  # it comes again anyway
         waits_until_s = time.monotonic() + (0.0 if is_poll else _MOVING_S)
@@ -251,35 +255,35 @@ class RedisStore:
         return self._read(*answer)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """See `ports`."""
+        """Publish a member's acknowledgement to the master, without waiting. It may be lost."""
         self.client.post(b"PUBLISH", self._members_channel, broadcast_to_text(message))
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the history, newest first; each has an `id`.
+        """Return the newest `count` entries of the cluster's history, newest first, with ids.
 
         Raises:
-            UnavailableError: there was no reply.
-            ConfigError: the settings are wrong.
+            UnavailableError: There was no reply.
+            ConfigError: The settings are wrong.
         """
         async with self._reader.use("read the history") as line:
             entries = await line.ask(b"XREVRANGE", self._keys.history, b"+", b"-", b"COUNT", count)
         return [{"id": entry_id, **_map(flat)} for entry_id, flat in entries]
 
     async def read_notes(self, book: str) -> dict[str, str]:
-        """Return what masters have noted for each other.
+        """Return a named set of notes that nodes keep in the store, such as sent notifications.
 
         Raises:
-            UnavailableError, ConfigError: as for `history`.
+            UnavailableError, ConfigError: These are raised as in `history`.
         """
         async with self.client.use(f"read the notes {book}") as line:
             notes: dict[str, str] = await line.ask(b"HGETALL", self._keys.notes(book))
         return notes
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
-        """Change what `read_notes` returns; an empty text removes an entry.
+        """Add or change entries in a named set of notes. An empty text removes an entry.
 
         Raises:
-            UnavailableError, ConfigError: as for `history`.
+            UnavailableError, ConfigError: These are raised as in `history`.
         """
         kept = [part for entry in changes.items() if entry[1] for part in entry]
         gone = [key for key, text in changes.items() if not text]
@@ -309,7 +313,10 @@ class RedisStore:
     async def _run(
         self, line: Line, request: Request
     ) -> tuple[Sequence[Any], ClusterRecord | None]:
-        """Run the script of a request; return the answer, and the record that it need not have."""
+        """Run the Lua script of a request, and return its raw answer and the known cluster record.
+
+        The answer omits the cluster record if it equals the known one.
+        """
         keys = self._keys
         names, script = list(self._control_keys), _SCRIPTS[type(request)]
         if self._is_partition:
@@ -358,7 +365,10 @@ class RedisStore:
         return _read_reply(raw, view)
 
     def _read_members(self, stored: Sequence[str]) -> dict[str, Member]:
-        """Read only the members that have changed: thousands would block the event loop."""
+        """Decode the stored members, reusing those whose text has not changed since the last read.
+
+        Decoding thousands of members each time would block the event loop.
+        """
         known, texts = self._members, stored[1::2]
         self._members = {
             text: known.get(text) or member_from_fields(_decode(text)) for text in texts
@@ -373,7 +383,9 @@ class RedisStore:
         reply = self._read(raw, known)
         if confirmed >= needed or not isinstance(reply, Done | Claimed):
             return reply
-        if isinstance(request, _ACKNOWLEDGED):  # R23, S8, R29
+        # A hold (R23), an exclusion (S8) or a slot (R29) that a failover could still lose must not
+        # be reported as done.
+        if isinstance(request, _ACKNOWLEDGED):
             return Failed(
                 f"the change was written, but only {confirmed} of {needed} replicas have confirmed"
                 " it, so a failover could lose it: bring the replicas back, then repeat the command"
@@ -399,7 +411,7 @@ def _arguments(request: Request, known: ClusterRecord | None) -> Mapping[str, ob
 
 
 def _read_reply(raw: Sequence[Any], view: View) -> Reply:
-    """Convert the reply of a script."""
+    """Convert the raw answer of a Lua script to a `Reply`."""
     status, rest = raw[0], raw[4:]
     if status in _PLAIN:
         return _PLAIN[status](view)
@@ -440,7 +452,7 @@ def _read_numbers(status: str, *rest: str, view: View) -> Reply:
 
 
 def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
-    """Apply the message about a commit to the record that its request has named."""
+    """Apply the changes in the store's reply to a commit to the known cluster record."""
     change = broadcast_from_text(text)
     applied = with_known(change, known) if isinstance(change, RecordChange) else None
     if not isinstance(applied, RecordChanged):
@@ -449,7 +461,10 @@ def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
 
 
 def _view(raw: Sequence[Any], known: ClusterRecord | None) -> tuple[View, Mapping[str, str]]:
-    """Return what a reply says about the record, and its fields; `known`: as the request said."""
+    """Extract the cluster record from a script's answer, both as a `View` and as raw fields.
+
+    If the answer omits the record, it equals `known`, and no fields are returned.
+    """
     _, identity, _, stored, *_ = raw
     if isinstance(stored, str):  # instead of its fields
         return View(known, identity), {}
@@ -521,8 +536,8 @@ def _collection(
             if name.startswith("count ")
         },
         parked={
-            key: Parked(one["format"], one["error"], int(one["at_ms"]))
-            for key, one in ((key, _decode(text)) for key, text in parked.items())
+            key: Parked(failure["format"], failure["error"], int(failure["at_ms"]))
+            for key, failure in ((key, _decode(text)) for key, text in parked.items())
         },
         skipped=skipped,
         converter=about.get("converter", ""),

@@ -51,7 +51,7 @@ _SENTINEL_PORT = 26379
 
 @dataclass(frozen=True)
 class StoreUrl:
-    """Address of a store. Its text never contains a password."""
+    """The parsed URL of a Redis or Valkey store. Its text form never contains a password."""
 
     kind: Kind
     tls: bool = False
@@ -93,7 +93,7 @@ class StoreUrl:
         return self.redacted
 
     def at(self, address: Address | None) -> StoreUrl:
-        """Return the URL with one address of a Redis Cluster, for messages about that server."""
+        """For a Redis Cluster, return the URL with only one server's address, for messages."""
         return (
             self if self.kind != "cluster" or address is None else replace(self, hosts=(address,))
         )
@@ -111,7 +111,7 @@ def parse_store_url(url: str) -> StoreUrl:
     `valkey` can stand for `redis`.
 
     Raises:
-        ConfigError: the URL has another form. The message never repeats parts of the URL that could
+        ConfigError: The URL has another form. The message never repeats parts of the URL that could
             be a misplaced password.
     """
     scheme, separator, rest = url.strip().partition("://")
@@ -123,14 +123,14 @@ def parse_store_url(url: str) -> StoreUrl:
         )
     kind, tls = _SCHEMES[scheme]
     try:
-        parts = urlsplit(f"{scheme}://{rest}")
+        split_url = urlsplit(f"{scheme}://{rest}")
     except ValueError as error:  # wrong brackets
         raise _bad(scheme, f"cannot be read ({error})", "write an IPv6 address as [::1]") from error
-    if parts.fragment or "#" in url:
+    if split_url.fragment or "#" in url:
         raise _bad(scheme, "contains '#'", "write %23 for a '#' in a password")
-    userinfo, _, hosts = parts.netloc.rpartition("@")
+    userinfo, _, hosts = split_url.netloc.rpartition("@")
     username, password = _credentials(scheme, userinfo)
-    options = _options(scheme, (*_OPTIONS[kind], *(_TLS_OPTIONS if tls else ())), parts)
+    options = _options(scheme, (*_OPTIONS[kind], *(_TLS_OPTIONS if tls else ())), split_url)
     base = StoreUrl(
         kind,
         tls,
@@ -139,13 +139,13 @@ def parse_store_url(url: str) -> StoreUrl:
     )
     option_db = _db(scheme, options["db"]) if "db" in options else None
     if kind == "unix":
-        if hosts or not parts.path.startswith("/") or parts.path == "/":
+        if hosts or not split_url.path.startswith("/") or split_url.path == "/":
             raise _bad(scheme, "has no absolute path", "write unix:///path/of/the.sock")
-        return replace(base, path=unquote(parts.path), db=option_db or 0)
-    service, path_db = _service_and_db(scheme, kind, parts.path)
+        return replace(base, path=unquote(split_url.path), db=option_db or 0)
+    service, path_db = _service_and_db(scheme, kind, split_url.path)
     if None not in (option_db, path_db) and option_db != path_db:
         raise _bad(scheme, "names the database twice", "remove /db or ?db=")
-    found = replace(
+    parsed = replace(
         base,
         hosts=_hosts(scheme, kind, hosts),
         service=service,
@@ -153,13 +153,14 @@ def parse_store_url(url: str) -> StoreUrl:
         sentinel_username=options.get("sentinel_username", ""),
         sentinel_password=options.get("sentinel_password", ""),
     )
-    return _with_tls(scheme, found, options) if tls else found
+    return _with_tls(scheme, parsed, options) if tls else parsed
 
 
 def _with_tls(scheme: str, url: StoreUrl, options: Mapping[str, str]) -> StoreUrl:
-    """Add the options for TLS, and warn if they turn off a check."""
+    """Add the TLS options to a parsed store URL, and warn if they turn off a security check."""
     demand = (options.get("ssl_cert_reqs") or "required").lower()
-    if not demand.endswith(("required", "optional", "none")):  # a client treats two of them alike
+    # For a TLS client, "optional" means the same as "required".
+    if not demand.endswith(("required", "optional", "none")):
         raise _bad(scheme, "has an unknown ssl_cert_reqs", "write required or none")
     try:
         lowest = options.get("ssl_min_version")
@@ -206,24 +207,24 @@ def _credentials(scheme: str, userinfo: str) -> tuple[str, str]:
     return unquote(username), unquote(password)
 
 
-def _options(scheme: str, allowed: tuple[str, ...], parts: SplitResult) -> dict[str, str]:
-    """Read the options behind the path; a '+' in them is no blank, unlike in forms."""
-    given = [one.partition("=") for one in parts.query.split("&") if one]
-    given = [one for one in given if not _IGNORED_OPTION.fullmatch(one[0])]
-    found = {name: unquote(value) for name, _, value in given}
-    others = found.keys() - {*allowed, "username", "password"}
+def _options(scheme: str, allowed: tuple[str, ...], split_url: SplitResult) -> dict[str, str]:
+    """Parse the query options of a store URL. Unlike in web forms, a '+' is not a space."""
+    given = [option.partition("=") for option in split_url.query.split("&") if option]
+    given = [option for option in given if not _IGNORED_OPTION.fullmatch(option[0])]
+    options = {name: unquote(value) for name, _, value in given}
+    others = options.keys() - {*allowed, "username", "password"}
     of_tls = sorted(name for name in others if _OTHER_TLS_OPTION.fullmatch(name))
     if of_tls:
         what = f"has options for TLS that cannot be applied: {', '.join(of_tls)}"
         has_tls = _SCHEMES[scheme][1]
         raise _bad(scheme, what, "remove them" if has_tls else "remove them, or write rediss")
-    if len(found) < len(given) or others:
+    if len(options) < len(given) or others:
         allowed = tuple(name for name in allowed if name not in _TLS_OPTIONS) or allowed
         only = f"use only {' and '.join(allowed)}" if allowed else "remove them"
         raise _bad(
             scheme, "has unknown options after '?'", f"{only}; write %3F for a '?' in a name"
         )
-    return found
+    return options
 
 
 def _db(scheme: str, text: str) -> int:

@@ -5,5 +5,5 @@ end
 
 local time = redis.call('TIME')
 local now_ms = time[1] * 1000 + math.floor(time[2] / 1000)
-local FIELDS -- of the record that a script needs; nil: all
+local FIELDS -- the fields of the cluster record that a script reads; nil means all
 

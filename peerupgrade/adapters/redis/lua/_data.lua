@@ -1,17 +1,17 @@
--- Follows _clock in the scripts about shared data: how records are stored.
+-- The storage of documents. This part follows _clock in the scripts about shared data.
 --
 -- The last six KEYS are:
---   DATA         hash: key -> record
---   ABOUT        hash: last stamp, run id of the server that gave it, number of records by format,
+--   DATA         hash: key -> document
+--   ABOUT        hash: last stamp, run id of the server that gave it, number of documents by format,
 --                checkpoint of the conversion
 --   EXPIRY       sorted set: keys that expire, by time
---   PARKED       hash: key -> why the record could not be converted
---   SKIPPED      hash: records that an operator has set aside
+--   PARKED       hash: key -> why the document could not be converted
+--   SKIPPED      hash: documents that an operator has set aside
 --   COLLECTIONS  set: names of all collections
--- A record is a line of text (pu1, format, stamp, time of expiry or 0), followed by the payload.
+-- A document is a line of text (pu1, format, stamp, time of expiry or 0), followed by the payload.
 local DATA, ABOUT, EXPIRY, PARKED, SKIPPED, COLLECTIONS = unpack(KEYS, #KEYS - 5)
-local PURGED_MAX = 20 -- expired records that one request removes, unless it says otherwise
--- While records are moved to this partition, deleted and expired ones are kept, because they prove
+local PURGED_MAX = 20 -- expired documents that one request removes, unless it says otherwise
+-- While documents are moved to this partition, deleted and expired ones are kept, because they prove
 -- that a copy which arrives later is outdated (R39). Deleted ones have the format '-'.
 local receives_documents = false
 
@@ -37,7 +37,7 @@ local function count(format, by)
   end
 end
 
--- Returns the number of records by format, and their sum, without those of the target.
+-- Returns the number of documents in each format other than the target, and the sum of those numbers.
 local function older_counts(target)
   local found, sum, about = {}, 0, redis.call('HGETALL', ABOUT)
   for i = 1, #about, 2 do
@@ -50,7 +50,7 @@ local function older_counts(target)
   return found, sum
 end
 
--- Deletes a record, including its counter and its failure.
+-- Deletes a document, lowers the counter of its format, and forgets its failed conversion.
 local function drop(key)
   local raw = redis.call('HGET', DATA, key)
   if raw then
@@ -65,13 +65,13 @@ local function drop(key)
   return raw
 end
 
--- Remembers that a key has no record.
+-- Leaves a marker that a key has no document, so that a late copy cannot bring the document back.
 local function bury(key)
   redis.call('HSET', DATA, key, encode('-', '0', '1', ''))
   redis.call('ZADD', EXPIRY, 1, key)
 end
 
--- Writes a record, whatever the format of its predecessor.
+-- Writes a document, whatever the format of its predecessor.
 local function store(key, format, stamp, expires, payload)
   local raw = redis.call('HGET', DATA, key)
   local before, expired_before = false, '0'
@@ -94,7 +94,7 @@ local function store(key, format, stamp, expires, payload)
   end
 end
 
--- Deletes some of the expired records, the oldest first.
+-- Deletes some of the expired documents, the oldest first.
 local function purge(most)
   if receives_documents then
     return
@@ -105,14 +105,14 @@ local function purge(most)
   end
 end
 
--- R8, R39: returns why a write is refused: 'member', 'acting' or 'layout' is outdated; nil if it is
--- accepted. A conversion names no layout, because there is none while that changes.
+-- Returns what is outdated about a writer, or nil: 'member' or 'acting' (R8), or the 'layout' of the
+-- partitions (R39). A conversion names no layout, because nothing is converted while the layout changes.
 local function stale(id, incarnation, generation, raised_revision, layout)
   local known = redis.call('HMGET', KEYS[1], 'generation', 'raised_revision', 'layout')
   local found = redis.call('HGET', KEYS[2], id)
   -- Decoding the member would take longer than all the rest. Quotes within its texts are escaped.
   local named = '"incarnation":"' .. incarnation .. '"'
-  if known[1] ~= generation or incarnation == '0' -- no node has it
+  if known[1] ~= generation or incarnation == '0' -- no node has incarnation 0
     or not found or not string.find(found, named, 1, true) then
     return 'member'
   end

@@ -1,4 +1,4 @@
--- Follows _data in the scripts of a partition: the record there is a copy, its fence (R38).
+-- Follows _data in the scripts of a partition, which checks writes against its copy of the cluster record (R38).
 local repartition, partitions = unpack(redis.call('HMGET', KEYS[1], 'repartition', 'partitions'))
 if (repartition or '') ~= '' then
   receives_documents = text(cjson.decode(repartition).to) == partitions -- luacheck: ignore 331
@@ -12,7 +12,7 @@ local function stale(...) -- luacheck: ignore 411
   return is_stale(...)
 end
 
--- A partition does not know the tokens of masters.
+-- A partition does not know the tokens of masters, so it recognises a replaced master by its epoch alone.
 local function is_fenced() -- luacheck: ignore 411
   -- luacheck: ignore 113 (only scripts that follow _prelude call this)
   return not record or tonumber(request.epoch) < tonumber(record.epoch)

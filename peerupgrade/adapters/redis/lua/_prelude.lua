@@ -1,5 +1,5 @@
--- Follows _clock in the scripts about the cluster: the request, the state, and how it is written
--- and broadcast.
+-- Follows _clock in the scripts about the cluster. It reads the request and the cluster record, and
+-- has the functions that write and broadcast changes.
 --
 -- KEYS: record, members, excluded, history, lock.
 -- ARGV: channel of the record, channel of the members, request as JSON, mark of the record that the
@@ -41,7 +41,7 @@ elseif not record.scheme then
   return {'first_format'} -- see first_format.lua
 end
 
--- Identifies the record.
+-- Returns a text that identifies this revision of the record, like `mark_of` in wire/record_changes.py.
 local function mark()
   return table.concat(
     {record.generation, record.revision, record.epoch, record.identity, record.scheme}, ' ')
@@ -52,7 +52,7 @@ local function is_known()
   return record and record.identity == identity and KNOWN == mark()
 end
 
--- Every reply contains the current record; '' instead of one that the caller has.
+-- Builds a reply. It contains the current record, or '' if the caller already has that record.
 local function reply(status, ...)
   return {status, identity, replicas, is_known() and '' or redis.call('HGETALL', RECORD), ...}
 end
@@ -80,14 +80,14 @@ local function put(changes)
   set_fields(RECORD, changes)
 end
 
--- R30: returns a number above all that the store may have assigned and then lost. The clock gives
+-- Returns a number above all that the store may have assigned and then lost (R30). The clock gives
 -- one for each millisecond of the cluster's life. If it was set back, a fixed gap is added instead.
 local function skip_forgotten_numbers(known)
   local age_ms = now_ms - record.created_at_ms
   return text(age_ms > tonumber(known) and age_ms or known + NUMBER_GAP)
 end
 
--- Adds an entry to the history; before: the previous acting version.
+-- Adds an entry to the history. `before` is the previous acting version.
 local function add_history(kind, by, inputs, before)
   redis.call('XADD', HISTORY, 'MAXLEN', '~', HISTORY_MAX, '*',
     'at_ms', text(now_ms), 'kind', kind, 'by', by, 'epoch', record.epoch,
@@ -95,7 +95,7 @@ local function add_history(kind, by, inputs, before)
 end
 
 -- Writes the record, adds it to the history and broadcasts it.
--- rollout: text of how the rollout has changed, to broadcast only changes; nil: broadcast all of it.
+-- If `rollout` is given, it says how the rollout has changed, and only the changes are broadcast.
 -- Returns the message.
 local function write(changes, kind, by, inputs, rollout)
   local before, message = record and record.acting or '', {kind = 'record'}
@@ -130,7 +130,7 @@ local function member(id)
   end
 end
 
--- True if the same start of the node has already sent a newer request.
+-- True if the request was overtaken by a newer one from the same process.
 local function is_late(asked, known)
   return tonumber(asked.number) <= tonumber(known.number)
 end
@@ -139,7 +139,7 @@ local function tombstone(id)
   return redis.call('HGET', EXCLUDED, id) or ''
 end
 
--- stored: the member as JSON; '""' if it was removed.
+-- Tells the master about a changed member. `stored` is the member as JSON, or '""' if it was removed.
 local function member_changed(id, stored)
   local revision = redis.call('HINCRBY', RECORD, '_members_revision', 1)
   redis.call('PUBLISH', MEMBERS_CHANNEL, '{"kind":"member","id":' .. cjson.encode(id)
@@ -157,7 +157,7 @@ local function is_down(fields)
     or tonumber(fields.operating_revision) < tonumber(record.raised_revision)
 end
 
--- R29: slots, the permissions to take members down, are separate fields of the record's hash.
+-- A slot is the permission to take a member down (R29). Each is a separate field of the record's hash.
 local SLOT = '_slot:'
 
 local function slot_ids()
@@ -196,14 +196,14 @@ local function is_healthy(fields)
   return state == '' or state == 'healthy'
 end
 
--- Unexpected exits of a member's program since its agent was started.
+-- Returns the number of unexpected exits of a member's program since its agent was started.
 local function restarts_of(fields)
   local health = fields and fields.health
   return health and health ~= '' and tonumber(cjson.decode(health).restarts or 0)
 end
 
--- R29: the slot of a member records that it was away, or that its program has stopped since then.
--- A program may be healthy again before anything else was reported.
+-- Writes a member. If it has a slot, notes there that it was down, so that the slot can be returned (R29).
+-- Restarts count, too, because a program may be healthy again before anything else was reported.
 local function put_member(fields)
   local slot, stored = slot_of(fields.id), cjson.encode(fields)
   local known = slot and select(2, member(fields.id))
@@ -248,7 +248,7 @@ local function lease_until(lease_ms)
   return lease_ms == '0' and '0' or text(now_ms + lease_ms)
 end
 
--- R51: true if the lease of a member has ended, so that another node may take its name. During its
+-- True if the lease of a member has ended, so that another node may take its name (R51). During its
 -- upgrade, the rollout and the slot still need the member.
 local function has_freed_name(known)
   return known.lease_ms ~= '0' and now_ms >= tonumber(known.lease_until_ms)
@@ -281,7 +281,7 @@ local function continues(scheme, other)
   return string.sub(scheme, 1, length) == string.sub(other, 1, length)
 end
 
--- R35: schemes are compatible if one continues the other, as longer version lists do.
+-- True if the caller orders versions differently (R35). A version list that continues the other one fits.
 local function other_scheme(cluster)
   if continues(request.scheme, cluster.scheme) then
     return false
@@ -304,7 +304,7 @@ local function latest_scheme(scheme, other)
   return (ahead > 0 or (ahead == 0 and #other < #scheme)) and other or scheme
 end
 
--- R36: returns the rule that keeps a release out because of its protocol levels; '' if none does.
+-- Returns the rule that keeps a release out because of its protocol levels, or '' if none does (R36).
 local function level_rule(node, cluster)
   local level = tonumber(cluster.level)
   if tonumber(node.highest_level) < level then
@@ -313,7 +313,7 @@ local function level_rule(node, cluster)
   return tonumber(node.lowest_level) > math.max(1, level - 1) and 'level_too_high' or ''
 end
 
--- Keeps the latest version list.
+-- Stores the caller's version list in the record if it is newer than the cluster's.
 local function keep_scheme()
   local latest = latest_scheme(record.scheme, request.scheme)
   if latest ~= record.scheme then
@@ -322,12 +322,12 @@ local function keep_scheme()
   end
 end
 
--- R1: true if a newer mastership than the caller's has begun.
+-- True if the caller was replaced as master (R1). Its epoch is a fencing token, which each write must show.
 local function is_fenced()
   return not record or request.epoch ~= record.epoch or request.token ~= own._master_token
 end
 
--- R16: true until the quarantine of this server process has ended.
+-- True while a store that may have lost writes still waits for members to check in and leases to end (R16).
 local function quarantined()
   return own._unverified_identity ~= identity or now_ms < tonumber(own._quarantine_until_ms)
 end

@@ -26,7 +26,7 @@ if not string.find(promotion, '[^0]') then
     end
   end
 end
--- Those that still synchronise cannot confirm a write.
+-- Replicas that still synchronise cannot confirm a write.
 local _, replicas = string.gsub(replication, 'state=online', '')
 if string.find(replication, 'min_slaves_good_slaves', 1, true) then
   replicas = math.max(1, replicas) -- Redis before 6.2.7 lets scripts write without the required ones

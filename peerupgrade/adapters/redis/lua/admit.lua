@@ -1,20 +1,20 @@
 -- admit: checks the versions of a node, registers it and returns the record, in one transaction (R4).
 --
--- Refuses another generation, version scheme (R35) or protocol level (R36), a name that belongs to
--- another node, a request that arrives late, and an excluded start of the node. A rule that prevents a new node
--- from operating refuses it. A member is never refused for its versions: they are recorded
--- (R31), and it is put on standby (R25).
+-- Refuses a node of another cluster (generation), version scheme (R35) or protocol level (R36), a name
+-- that belongs to another node, a late request, and a process that was excluded. A new node whose
+-- versions do not fit is refused, too. An existing member is not: its versions are recorded (R31), and
+-- it is put on standby, where it counts for the acting version but does not serve (R25).
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.generation ~= '' and request.generation ~= record.generation then
   return refused('other_generation')
 end
 if other_scheme(record) then
-  return refused('other_scheme') -- R35
+  return refused('other_scheme') -- it orders versions differently (R35)
 end
 if level_rule(request, record) ~= '' then
-  return refused(level_rule(request, record)) -- R36
+  return refused(level_rule(request, record)) -- no common protocol level (R36)
 end
 local found, known = member(request.id)
 local proven = known and known.token == request.token
@@ -42,9 +42,9 @@ local function standby_rule()
   elseif request.lowest_key > record.acting_key then
     return 'lowest_above_acting'
   elseif request.lowest_key > record.data_key then
-    return 'lowest_above_data' -- R14
+    return 'lowest_above_data' -- it could not read the oldest data (R14)
   elseif request.installed_key < (record.downgraded_from_key or '') then
-    return 'downgrade_unconfirmed' -- R13
+    return 'downgrade_unconfirmed' -- some members may still behave as the newer version (R13)
   end
   return ''
 end
@@ -74,7 +74,7 @@ local membership = rule == '' and 'serving' or 'standby'
 local keeps = again and membership == 'serving' and known.membership == 'serving'
 local acknowledged_revision = record.revision
 if again and known.operating ~= '' then
-  acknowledged_revision = known.acknowledged_revision -- R37: it goes on as before
+  acknowledged_revision = known.acknowledged_revision -- the process has kept operating, so this still holds (R37)
 end
 replace_member(known, {
   id = request.id,

@@ -1,11 +1,11 @@
--- attach: merges the persisted record of a node into a store that may have lost writes (R17).
+-- attach: merges the cluster record that a node has on its disk into a store that may have lost writes (R17).
 --
 -- If the store has no record of this cluster, the persisted one is restored. If the store knows
 -- less than the node, its record is updated, but nothing is lowered. In both cases the store is
 -- unverified from then on (R16). A node without a persisted record may attach on standby.
--- Refuses another generation, version scheme (R35) or protocol level (R36), a record whose raise
--- would leave a member behind, a request that arrives late, a name that belongs to another node, and an excluded
--- start of the node (R9).
+-- Refuses a node of another cluster (generation), version scheme (R35) or protocol level (R36), a
+-- record whose acting version a member does not have, a late request, a name that belongs to another
+-- node, and a process that was excluded (R9).
 local joining = request.member
 local persisted = request.persisted_record ~= '' and request.persisted_record
 local found, known = member(joining.id)
@@ -43,7 +43,7 @@ local function unformed()
   return record.generation ~= persisted.generation and record.acting == ''
 end
 
--- R16: stops admissions and raises until a master has verified the store.
+-- Stops admissions and raises until a master has verified the store, which may have lost writes (R16).
 local function begin_quarantine()
   record.identity = ''
   record.epoch = skip_forgotten_numbers(record.epoch)
@@ -70,14 +70,14 @@ local function restore_record()
   add_history('record restored', joining.id, 'the store had no record of this cluster', '')
 end
 
--- Returns the higher one of two versions.
+-- Returns the text and the key of a version field, from whichever of the two records has it higher.
 local function newer(name)
   local key = name .. '_key'
   local from = persisted[key] >= record[key] and persisted or record
   return from[name], from[key]
 end
 
--- Begins the quarantine of this server process, once.
+-- Begins the quarantine (the wait for members to check in), unless this server process has begun it.
 local function mark_unverified()
   if own._unverified_identity ~= identity or record.identity == identity then
     begin_quarantine()
@@ -142,12 +142,12 @@ end
 
 local brings = persisted and (not record or unformed())
 if (brings or record) and other_scheme(brings and persisted or record) then
-  return refused('other_scheme') -- R35
+  return refused('other_scheme') -- it orders versions differently (R35)
 end
 if brings or record then
   local rule = level_rule(joining, brings and persisted or record)
   if rule ~= '' then
-    return refused(rule) -- R36
+    return refused(rule) -- no common protocol level (R36)
   end
 end
 if brings then

@@ -1,14 +1,14 @@
--- audit: scans a page of a collection for records in other formats than the target.
+-- audit: scans a page of a collection for documents in other formats than the target.
 --
 -- The next request continues there, provided that it concerns the same raise and server process.
--- Refuses an older mastership (R1) and an unverified store (R16). KEYS: those of _prelude and
+-- Refuses a replaced master (R1) and an unverified store (R16). KEYS: those of _prelude and
 -- _data.
-local SIZE_MAX = 10000000 -- bytes that one request reads, because the server does nothing else
+local SIZE_MAX = 10000000 -- bytes that one request reads, because the server serves nobody else meanwhile
 if is_fenced() then
-  return reply('fenced') -- R1
+  return reply('fenced') -- the caller is no longer the master (R1)
 end
 if record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 purge()
 local about = record.raised_revision .. ' ' .. identity .. ' '
@@ -37,7 +37,7 @@ for format, number in pairs(found) do
   end
 end
 if tonumber(record.settled_revision) < tonumber(record.raised_revision) or record.acting == '' then
-  return reply('audited', '', text(sum)) -- R13: older records could still appear behind the scan
+  return reply('audited', '', text(sum)) -- older documents could still appear behind the scan (R13)
 end
 cursor = sum > 0 and '0' or cursor == '0' and 'ended' or cursor
 if redis.call('EXISTS', ABOUT) == 1 then

@@ -3,10 +3,10 @@
 --
 -- Refuses if the record has changed since the operator's decision (R2).
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.revision ~= record.revision then
-  return reply('conflict') -- R2
+  return reply('conflict') -- the decision was made from an outdated state (R2)
 end
 write({
   revision = text(record.revision + 1),

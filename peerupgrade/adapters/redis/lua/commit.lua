@@ -1,8 +1,8 @@
 -- commit: writes the record that a master has decided on.
 --
--- Refuses an older mastership (R1), a changed identity of the store (R16), and any change of the
+-- Refuses a replaced master (R1), a changed identity of the store (R16), and any change of the
 -- state that the decision was made from (R2). Refuses an acting version that is lower, except by
--- a downgrade (R3); a downgrade that was not requested, or while records exist that the older
+-- a downgrade (R3); a downgrade that was not requested, or while documents exist that the older
 -- version cannot read; and a raise during a hold (R22), or while a rollout holds the acting
 -- version or has a probation ahead.
 -- KEYS: those of _prelude, and the set of all collections, whose keys are in the same slot.
@@ -11,21 +11,21 @@ if not record or record.generation ~= new.generation then
   return reply('unverified')
 end
 if is_fenced() then
-  return reply('fenced') -- R1
+  return reply('fenced') -- the caller is no longer the master (R1)
 end
 if request.repair ~= '' then
   if quarantined() then
-    return reply('unverified') -- R16
+    return reply('unverified') -- the store may have lost writes (R16)
   end
 elseif record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.revision ~= record.revision
   or request.members_revision ~= (own._members_revision or '0') then
-  return reply('conflict') -- R2
+  return reply('conflict') -- the decision was made from an outdated state (R2)
 end
 
--- A master and the store should never disagree about a rule. If they do, every node can show it.
+-- Refuses the commit and records why, so that every node can show it. Master and store should never disagree.
 local function forbidden(rule)
   local last = own._refused_commit and cjson.decode(own._refused_commit) or {}
   put({_refused_commit = cjson.encode({
@@ -67,17 +67,17 @@ end
 
 local is_lower = not is_downgrade and new.acting_key < record.acting_key
 if tonumber(new.downgrades) < times or is_lower then
-  return forbidden('acting_lower') -- R3
+  return forbidden('acting_lower') -- older releases could not read newer data (R3)
 end
 if tonumber(new.level) < tonumber(record.level) then
-  return forbidden('level_lower') -- R36
+  return forbidden('level_lower') -- the protocol level in use never falls (R36)
 end
 if is_downgrade and not is_requested() then
   return forbidden('no_downgrade')
 end
 local moves = new.acting_key ~= record.acting_key
 if moves and not is_downgrade and record.acting ~= '' and record.hold ~= '' then
-  return forbidden('held') -- R22
+  return forbidden('held') -- an operator holds the acting version (R22)
 end
 -- The same rule as `holds_raise` in core/model/rollout.py, together with `awaits_probation`.
 local function is_held_by_rollout()
@@ -118,10 +118,10 @@ end
 if new.floor_key ~= record.floor_key then
   new.floor_revision, new.floor_at_ms = new.revision, text(now_ms)
 end
-local changes_known = is_known() and tonumber(record.level) >= 3 -- other nodes can read changes
+local changes_known = is_known() and tonumber(record.level) >= 3 -- all nodes can read a difference
 local rollout = changes_known and request.rollout or nil
 local message = write(new, request.kind, record.master, request.inputs, rollout)
 if rollout then
-  return {'changed', identity, replicas, message} -- the master needs no more than the others
+  return {'changed', identity, replicas, message} -- the master gets the same changes as the others
 end
 return reply('done')

@@ -1,9 +1,9 @@
--- convert: writes converted records, advances the checkpoint and returns the next share.
+-- convert: writes converted documents, advances the checkpoint and returns the next share (batch) to convert.
 --
 -- Refuses a writer that is no longer a member, or whose acting version is outdated (R8). Does
 -- nothing until all members have settled, while the conversion is paused, and while the store is
--- unverified (R13, R16). A record that has changed since it was read is not written (R28).
--- KEYS: those of _prelude and _data. ARGV: from the fourth on, for each record: key, format and
+-- unverified (R13, R16). A document that has changed since it was read is not written (R28).
+-- KEYS: those of _prelude and _data. ARGV: from the fourth on, for each document: key, format and
 -- stamp with which it was read, payload, and error or ''.
 local PARKED_MAX = 1000 -- more failures mean that the codec is broken
 local refused_as =
@@ -15,7 +15,7 @@ local settled = tonumber(record.settled_revision) >= tonumber(record.raised_revi
 if not settled or record.acting == '' or record.data_key == record.acting_key
   or (record.pause or '') ~= '' or (record.repartition or '') ~= ''
   or record.identity ~= identity then
-  return {'not_now'} -- R13, R16, R39
+  return {'not_now'} -- a member may still need the old format (R13), or the data is in flux (R16, R39)
 end
 if redis.call('SISMEMBER', COLLECTIONS, request.collection) == 0 then
   return {'no_share', 'done', 0}
@@ -46,7 +46,7 @@ for i = 4, #ARGV, 5 do
   local raw = redis.call('HGET', DATA, key)
   if raw then
     local format, stamp, expires = parse(raw)
-    if format == ARGV[i + 1] and stamp == ARGV[i + 2] then -- R28
+    if format == ARGV[i + 1] and stamp == ARGV[i + 2] then -- nobody has written it meanwhile (R28)
       if why == '' then
         store(key, request.target, stamp, expires, ARGV[i + 3])
         converted = converted + 1
@@ -69,7 +69,7 @@ if full then
   return {'no_share', 'full', 0}
 end
 
--- Corrects the counters after a complete pass without any older record.
+-- Corrects the counters after a complete pass without any older document.
 local function recount()
   local real = {}
   for _, text_ in ipairs(redis.call('HVALS', PARKED)) do

@@ -1,4 +1,4 @@
--- exclude: removes a member and leaves a tombstone. The excluded incarnation never returns.
+-- exclude: removes a member and leaves a tombstone. That registration (incarnation) is never admitted again.
 --
 -- Refuses during the store's quarantine (R16), and if another incarnation has registered since
 -- (R2). Without the operator's confirmation that the node is stopped, also refuses for a member
@@ -6,15 +6,15 @@
 -- refuses if the store is unverified, a newer mastership has begun (R1) or the lease was renewed
 -- (R2).
 local TOMBSTONE_MS = 30 * 24 * 3600 * 1000 -- longer than any lease or outage
-local BY_LEASE_MS = 3600 * 1000 -- such a node ends its incarnation by itself
+local BY_LEASE_MS = 3600 * 1000 -- shorter, since a node whose lease has ended stops by itself
 if not record or (record.identity ~= identity and quarantined()) then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.token ~= '' then
   if record.identity ~= identity then
-    return reply('unverified') -- R16
+    return reply('unverified') -- the store may have lost writes (R16)
   elseif is_fenced() then
-    return reply('fenced') -- R1
+    return reply('fenced') -- the caller is no longer the master (R1)
   end
 end
 local found, known = member(request.id)
@@ -22,15 +22,15 @@ if not known then
   return reply('not_member', tombstone(request.id))
 end
 if known.incarnation ~= request.incarnation then
-  return reply('conflict') -- R2
+  return reply('conflict') -- the node has registered again since the decision (R2)
 end
 if request.confirm_stopped == '' then
   if known.lease_ms == '0' then
     return refused('may_be_alive', found)
   elseif request.token ~= '' and request.lease_until_ms ~= known.lease_until_ms then
-    return refused('lease_runs', found) -- R2
+    return refused('lease_runs', found) -- the lease was renewed since the master's decision (R2)
   elseif now_ms < tonumber(known.lease_until_ms) then
-    return refused('lease_runs', found) -- R7
+    return refused('lease_runs', found) -- the node may still trust its lease (R7)
   end
 end
 remove_member(request.id)
@@ -54,7 +54,7 @@ publish(RECORD_CHANNEL, {kind = 'excluded', id = request.id, incarnation = known
 local why = request.id .. ': ' .. request.reason
 if (record.partitions or '1') == '1' and (record.layout or '0') == '0' then
   add_history('excluded', request.by, why, record.acting)
-else -- R38: a newer record makes the master renew all fences
+else -- a newer record makes the master tell every partition, which then refuses this writer (R38)
   local era = math.max(tonumber(record.verification), tonumber(record.created_at_ms))
   local members_revision = redis.call('HGET', RECORD, '_members_revision')
   write({revision = text(record.revision + 1),

@@ -1,4 +1,4 @@
--- fence: brings a partition of the shared data up to date, so that it accepts the right writes (R38).
+-- fence: updates a partition's copy of the cluster record and its list of writers, by which it checks writes (R38).
 --
 -- Refuses a caller that does not know this server process: the partition may have lost what the
 -- caller has read. KEYS: those of _prelude, with the incarnations of the writers instead of the
@@ -8,8 +8,8 @@ if request.identity ~= identity then
 end
 local new = request.record
 
--- What the cluster's store has lost does not count once it was verified again, or has begun another
--- cluster. Both are numbered by its clock.
+-- Returns when the cluster was created or its store was last verified, by the store's clock. A record of
+-- a later era wins even with a lower revision, because the store may have lost the higher ones.
 local function era(of)
   return math.max(tonumber(of.verification), tonumber(of.created_at_ms))
 end

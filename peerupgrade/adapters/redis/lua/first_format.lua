@@ -1,4 +1,4 @@
--- first_format: reads a cluster that is stored in the first format, or replaces it in one transaction.
+-- first_format: reads a cluster that peerupgrade 0.1.0 has stored, or replaces it in one transaction.
 --
 -- KEYS: record, members, steps, lock, collections. ARGV: nothing, or the digest of what was read,
 -- and the new hashes as JSON. Refuses while a master of an older release holds the lock. If another

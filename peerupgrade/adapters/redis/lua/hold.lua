@@ -1,9 +1,9 @@
 -- hold: sets or ends a hold of the acting version, or a pause of the conversion.
 --
--- Refuses to end one that is not set. The caller checks that the change is durable before it is
+-- Refuses to end a hold or pause that is not set. The caller checks that the change is durable before it is
 -- acknowledged (R23).
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 local KINDS = {hold = {'held', 'released'}, pause = {'paused', 'resumed'}}
 local releases = request.until_ms == nil

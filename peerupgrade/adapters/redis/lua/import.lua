@@ -1,8 +1,8 @@
--- import: copies records from an earlier layout, unless this partition knows their keys (R39).
+-- import: copies documents from the previous partitions, unless this partition already has their keys (R39).
 --
--- Refuses while no records are moved here, because a copy that arrives late could be outdated.
+-- Refuses while no documents are moved here, because a copy that arrives late could be outdated.
 -- KEYS: record, writers, and those of _data.
--- ARGV: collection and layout; then for each record: key, format or '' if it does not exist, stamp,
+-- ARGV: collection and layout; then for each document: key, format or '' if it does not exist, stamp,
 -- time of expiry, payload.
 local collection, layout = ARGV[1], ARGV[2]
 local record_identity, current = unpack(redis.call('HMGET', KEYS[1], 'identity', 'layout'))

@@ -1,5 +1,5 @@
 -- leave: removes a member at its own request. Refuses any incarnation but the registered one.
--- A member that lingers stays on standby under a last lease (R52).
+-- A worker stays on standby for one last lease, so that no raise locks its replacement out (R52).
 if not record or request.generation ~= record.generation then
   return reply('unverified')
 end

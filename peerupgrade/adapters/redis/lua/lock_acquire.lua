@@ -1,4 +1,4 @@
--- lock_acquire: sets the lock if it is free or already held with this token.
+-- lock_acquire: sets the master's lock if it is free or already held with this token, as in Redlock.
 --
 -- KEYS: record, members, lock, epoch. ARGV: token, milliseconds.
 -- Returns whether it was granted, the remaining milliseconds of another node's lock, and the

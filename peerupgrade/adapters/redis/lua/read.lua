@@ -1,2 +1,2 @@
--- read: returns the record only. Refuses nothing.
+-- read: returns only the cluster record. Refuses nothing.
 return reply('view')

@@ -1,6 +1,6 @@
 -- read_all: returns the record, members, exclusions, the store's clock, the counters of each
 -- collection, and the progress of hooks. Refuses nothing. Before that, it removes expired
--- records: nobody sees them, but as long as they are counted, they can hold back an upgrade.
+-- documents: nobody sees them, but as long as they are counted, they can hold back an upgrade.
 --
 -- KEYS: those of _prelude, the set of all collections and the hash of the hooks. The keys of a
 -- collection end with its name and are in the same slot.

@@ -1,6 +1,6 @@
--- remove: removes records from an earlier layout, because they have been copied (R39).
+-- remove: removes documents from the previous partitions, because they have been copied (R39).
 --
--- Refuses nothing: no other layout uses these keys. KEYS: as for write. ARGV: keys of the records.
+-- Refuses nothing: no other layout uses these keys. KEYS: as for write. ARGV: keys of the documents.
 for _, key in ipairs(ARGV) do
   drop(key)
 end

@@ -5,14 +5,14 @@
 -- (R31). Refuses another generation, a request that arrives late, and an incarnation that is not
 -- registered (R9).
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.generation ~= record.generation then
   return refused('other_generation')
 end
 local _, known = member(request.id)
 if not known or known.incarnation ~= request.incarnation then
-  return reply('not_member', tombstone(request.id)) -- R9
+  return reply('not_member', tombstone(request.id)) -- it comes from a process that is no longer registered (R9)
 end
 if is_late(request, known) then
   return reply('conflict')

@@ -1,12 +1,12 @@
--- resolve: applies an operator's decision about records that could not be converted: retry, skip
+-- resolve: applies an operator's decision about documents that could not be converted: retry, skip
 -- or delete.
 --
--- Refuses while the store is unverified (R16), and while records are moved (R39). KEYS: those of _prelude and _data.
+-- Refuses while the store is unverified (R16), and while data is moved (R39). KEYS: those of _prelude and _data.
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if (record.repartition or '') ~= '' then
-  return reply('conflict') -- R39
+  return reply('conflict') -- documents are being moved between partitions (R39)
 end
 local keys = {}
 for _, key in ipairs(redis.call('HKEYS', PARKED)) do

@@ -1,13 +1,13 @@
--- return_slot: returns slots (R29): all that are named, or none.
+-- return_slot: gives back slots, the permissions to take members down (R29): all that are named, or none.
 --
--- Refuses an older mastership, if a master asks (R1), and a member that is down, is unhealthy, or
--- has not been down since the slot was taken, because earlier reports prove nothing. That it was
--- not taken down, or has left for good, is up to the caller.
+-- Refuses a replaced master (R1), and a member that is down, is unhealthy, or
+-- has not been down since the slot was taken, because earlier reports prove nothing. The caller can
+-- declare instead that the member was never taken down, or has left for good.
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.token ~= '' and is_fenced() then
-  return reply('fenced') -- R1
+  return reply('fenced') -- the caller is no longer the master (R1)
 end
 local ids = asked_ids()
 for _, id in ipairs(ids) do
@@ -18,7 +18,7 @@ for _, id in ipairs(ids) do
   end
   local may = request.outcome == 'gone'
   if known then
-    local is_up = is_healthy(known) or request.token ~= '' -- a rollout looks at that itself
+    local is_up = is_healthy(known) or request.token ~= '' -- a rollout checks the health itself
     local was_down = is_up and (slot.was_away == '1' or known.incarnation ~= slot.incarnation)
     may = not is_down(known) and (was_down or request.outcome == 'unused')
     if known.membership == 'standby' and request.outcome == 'unused' then

@@ -1,14 +1,14 @@
 -- save_hook: saves the progress of a hook of the application.
 --
--- Refuses an older mastership (R1), an unverified store (R16), a hook that is not due (R13) or
+-- Refuses a replaced master (R1), an unverified store (R16), a hook that is not due (R13) or
 -- has succeeded, and a save that arrives late. KEYS: those of _prelude, and the hash of the
 -- hooks.
 local STEPS = KEYS[6]
 if is_fenced() then
-  return reply('fenced') -- R1
+  return reply('fenced') -- the caller is no longer the master (R1)
 end
 if record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 local raising = record.acting ~= '' and record.floor_key > record.acting_key
 local settled = record.acting ~= ''
@@ -24,7 +24,7 @@ local found = redis.call('HGET', STEPS, key)
 local known = found and cjson.decode(found)
   or {started_at_ms = text(now_ms), finished = '0', number = '0'}
 if not above or not (above < request.version_key and request.version_key <= upto) then
-  return refused('step_not_due') -- R13
+  return refused('step_not_due') -- the raise is not in this hook's phase (R13)
 end
 if known.finished == '1' then
   return refused('step_finished')

@@ -1,5 +1,5 @@
 -- seeds: returns the gossip addresses of a few random members. Refuses nothing.
--- Members that are silent since this server began are left out: in a copy of a store, they belong to
+-- Members that have been silent since this server started are left out. In a copy of a store, they belong to
 -- the cluster that it was copied from.
 local DRAWN = 6
 local since_ms = tonumber(own._unverified_since_ms or '0')

@@ -1,15 +1,15 @@
 -- take_slot: grants slots, the permissions to take members down (R29): all that are asked for, or none.
 --
--- Refuses if another owner has one, and if more members would be down than the budget allows. For
--- a master, also refuses an older mastership (R1) and a decision from another record (R2).
+-- Refuses if another owner has a slot, and if more members would be down than the budget allows. For
+-- a master, also refuses a replaced master (R1) and a decision from another record (R2).
 if not record or record.identity ~= identity then
-  return reply('unverified') -- R16
+  return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.token ~= '' and is_fenced() then
-  return reply('fenced') -- R1
+  return reply('fenced') -- the caller is no longer the master (R1)
 end
 if request.token ~= '' and request.revision ~= record.revision then
-  return reply('conflict') -- R2
+  return reply('conflict') -- the decision was made from an outdated state (R2)
 end
 local ids = asked_ids()
 local missing = {}
@@ -24,7 +24,7 @@ for _, id in ipairs(ids) do
   end
 end
 if #missing > 0 then
-  local down = {} -- or may be taken down at any moment
+  local down = {} -- the members that are down, or may be taken down at any moment
   for _, text_of in ipairs(redis.call('HVALS', MEMBERS)) do
     -- Decoding thousands of members would block the server; most are plainly up.
     local _, at = string.find(text_of, '"operating_revision":"', 1, true)

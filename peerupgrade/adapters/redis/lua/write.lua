@@ -1,7 +1,7 @@
--- write: changes records of one collection, all or none.
+-- write: changes documents of one collection, all or none.
 --
 -- Refuses a writer that is no longer a member, or whose acting version is outdated (R8); formats
--- that a downgrade or a probation in progress forbids; and a record whose stamp is not the expected
+-- that a downgrade or a probation in progress forbids; and a document whose stamp is not the expected
 -- one.
 -- KEYS: record, members, and those of _data.
 -- ARGV: id, incarnation, generation, revision of the raise, layout, collection, and run id of the
@@ -23,7 +23,7 @@ local function set_of(items)
   return set
 end
 
--- True if the version to which the cluster returns or may return could not read the records.
+-- True if the version to which the cluster returns or may return could not read the documents.
 local function has_forbidden_format()
   local downgrade, probation = unpack(redis.call('HMGET', KEYS[1], 'downgrade', 'probation'))
   downgrade = (downgrade or '') ~= '' and cjson.decode(downgrade) or {}
@@ -55,7 +55,7 @@ end
 if has_forbidden_format() then
   return {'stale', 'acting'}
 end
-purge(math.max(PURGED_MAX, 2 * (#ARGV - 1) / 5)) -- more than it adds
+purge(math.max(PURGED_MAX, 2 * (#ARGV - 1) / 5)) -- removes more expired documents than this write adds
 for i = 2, #ARGV, 5 do
   local expected = ARGV[i + 4]
   if expected ~= '' then
