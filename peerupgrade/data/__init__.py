@@ -1,1 +1,1 @@
-"""Shared data of applications, in collections whose records have versioned formats."""
+"""The application's shared data: collections of documents whose formats change with releases."""

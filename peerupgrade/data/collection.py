@@ -1,4 +1,4 @@
-"""Collections of records with versioned formats.
+"""Collections of shared data whose format can change from one release to the next.
 
 notes = node.collection("notes")
 notes.format("1.0")
@@ -56,7 +56,7 @@ CurrentWriter: TypeAlias = Callable[[], tuple[Origin, Version] | None]
 log = logging.getLogger("peerupgrade")
 
 _RETRY = "read the record again and retry the write once the node operates"
-_ATTEMPTS = 5  # of a write that the store refuses as outdated
+_ATTEMPTS = 5  # attempts at a write that the store refuses as outdated
 _CHANGES_MAX = 50_000
 _MIB = 2**20
 _BYTES_MAX = 64 * _MIB
@@ -64,7 +64,7 @@ _BYTES_MAX = 64 * _MIB
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One entry of a collection.
+    """One entry of a collection of shared data.
 
     Attributes:
         key: The key under which it is stored.
@@ -85,18 +85,19 @@ async def _never(_refused: Origin | None, _reason: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """What a collection needs from its node.
+    """The functions through which a collection of shared data uses its node and the store.
 
     Attributes:
-        call: sends a request to the shared storage area; fails before the node was started.
-        current_writer: returns the membership under which the node may write now, and its operating
-            version; None if it may not write. Fails before the node was started.
-        latency: records the latency of the commands.
-        parse: reads a version in the scheme of the cluster.
-        keeps_types: tells whether all members can read the types of `data.types`.
-        catch_up: waits briefly until the node can write again, and returns whether another attempt
-            makes sense. It gets the refused origin and the reason; None if nothing was sent.
-        obstacle: returns why the node may not write now; "" if it does not know.
+        call: Sends a request to the store. It fails before the node was started.
+        current_writer: Returns the membership under which the node may write now, and the version
+            that it operates at; None if it may not write. It fails before the node was started.
+        latency: Records the latency of the requests.
+        parse: Parses a version by the scheme of the cluster.
+        keeps_types: Tells whether all members can read the extended types of `data.types`.
+        catch_up: Waits briefly until the node can write again, and returns whether another attempt
+            makes sense. It gets the membership under which a write was refused (None if nothing was
+            sent), and the store's reason.
+        obstacle: Returns why the node may not write now, or "" if that is unknown.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
@@ -109,7 +110,7 @@ class Access:
 
 
 class Collection:
-    """Shared records that are found by their key. `Node.collection` returns one.
+    """A key-value collection of records that all nodes share. `Node.collection` returns one.
 
     Writes use the format of the operating version; reads accept every registered format. Keys are
     text. All methods raise `UnavailableError` if the store does not answer; a write may have been
@@ -131,27 +132,30 @@ class Collection:
         upgrade: Codec | None = None,
         downgrade: Codec | None = None,
     ) -> None:
-        """Register the format that `version` introduced, oldest first, before the node starts.
+        """Register the data format that release `version` introduced.
+
+        Register all formats before the node starts, beginning with the oldest.
 
         Args:
-            version: release that introduced the format.
-            encode: converts a value to one that msgpack can represent. Default: no conversion.
-            decode: reverses `encode`.
-            upgrade: converts a value from the previous format; required except for the first.
-            downgrade: converts a value to the previous format. Without it, the program must write
+            version: The release that introduced the format.
+            encode: Converts a value to one that msgpack can represent. By default, values are
+                stored as they are.
+            decode: Reverses `encode`.
+            upgrade: Converts a value from the previous format. Every format but the first needs it.
+            downgrade: Converts a value to the previous format. Without it, the program must write
                 values in the previous format until this one is active.
 
         Raises:
-            ConfigError: the format is not newer than the previous one, or has no upgrade.
+            ConfigError: The format is not newer than the previous one, or has no upgrade.
         """
         self.formats.register(version, encode, decode, upgrade, downgrade)
 
     @property
     def active_format(self) -> str:
-        """Format that a write would use now.
+        """The format that a write would use now, named after the version that introduced it.
 
         Raises:
-            StaleVersionError: the node does not operate now.
+            StaleVersionError: The node does not operate now.
         """
         _, operating = self._writer()
         return self.formats.written_at(operating)
@@ -159,10 +163,10 @@ class Collection:
     # --- reading ----------------------------------------------------------------------------------
 
     async def get(self, key: str) -> Record | None:
-        """Return the record of a key; None if there is none.
+        """Return the record that is stored under a key, or None if there is none.
 
         Raises:
-            DataError: its format is not registered.
+            DataError: The record's format is not registered.
         """
         _check_keys(key)
         reply = await self._ask(Fetch(self.name, (key,)))
@@ -170,17 +174,19 @@ class Collection:
         return self._record(key, reply.documents[0]) if reply.documents[0] is not None else None
 
     async def get_many(self, keys: Iterable[str]) -> dict[str, Record]:
-        """Return the existing records of these keys; those of a partition are read together.
+        """Return the records that exist for these keys, by key.
+
+        Keys in the same partition are read together.
 
         Raises:
-            DataError: the format of a record is not registered.
+            DataError: The format of a record is not registered.
         """
         wanted = tuple(keys) if not isinstance(keys, str) else (keys,)
         _check_keys(*wanted)
         reply = await self._ask(Fetch(self.name, wanted))
         assert isinstance(reply, Fetched)
-        found = zip(wanted, reply.documents, strict=True)
-        return {key: self._record(key, one) for key, one in found if one is not None}
+        pairs = zip(wanted, reply.documents, strict=True)
+        return {key: self._record(key, document) for key, document in pairs if document is not None}
 
     async def scan(self, count: int = 100) -> AsyncIterator[Record]:
         """Iterate over all records, each once, in no particular order.
@@ -189,10 +195,10 @@ class Collection:
         partitions changes, a record may be returned twice.
 
         Args:
-            count: approximate number of records per request.
+            count: The approximate number of records per request.
 
         Raises:
-            DataError: the format of a record is not registered, or `count` is below 1.
+            DataError: The format of a record is not registered, or `count` is below 1.
         """
         if count < 1:
             raise DataError(f"count is {count}", hint="give the number of records per request")
@@ -205,7 +211,7 @@ class Collection:
                     seen.add(key)
                     yield self._record(key, stored)
             if is_elsewhere(cursor, reply.cursor):
-                seen.clear()  # no partition has a record of another one
+                seen.clear()  # partitions share no keys, so the earlier ones cannot repeat
             cursor = reply.cursor
 
     # --- writing ----------------------------------------------------------------------------------
@@ -219,23 +225,24 @@ class Collection:
         expect: int | None = None,
         format: str | None = None,  # noqa: A002 - the best name
     ) -> int:
-        """Write a record, in one round trip.
+        """Write a record in one round trip to the store.
 
         Args:
-            key: key of the record.
-            value: the new value.
-            ttl_s: lifetime of the record in seconds; 0: unlimited.
-            expect: write only if the record has this stamp; 0: only if it does not exist.
-            format: format of `value`. Default: the newest one.
+            key: The key under which the record is stored.
+            value: The new value.
+            ttl_s: The lifetime of the record in seconds, or 0 for no limit.
+            expect: Write only if the record still has this stamp. With 0, write only if it does not
+                exist.
+            format: The format of `value`. The default is the newest one.
 
         Returns:
-            The new stamp of the record.
+            The record's new stamp, a number that changes with every write.
 
         Raises:
-            StaleVersionError: the node does not operate, or has not followed a new acting version
+            StaleVersionError: The node does not operate, or has not followed a new acting version
                 within seconds; nothing was written.
-            ConflictError: the record has another stamp; nothing was written.
-            DataError: the value cannot be converted to the format of the operating version.
+            ConflictError: The record has another stamp; nothing was written.
+            DataError: The value cannot be converted to the format of the operating version.
         """
         batch = self.batch()
         batch.put(key, value, ttl_s=ttl_s, expect=expect, format=format)
@@ -253,7 +260,7 @@ class Collection:
         return WriteBatch(self)
 
     async def write(self, changes: Sequence[_Change]) -> tuple[int, ...]:
-        """Make the changes of a batch; see `WriteBatch.commit`."""
+        """Apply the changes of a batch atomically, and return the new stamps of the documents."""
         if len(changes) > _CHANGES_MAX:
             raise DataError(
                 f"a batch for {self.name!r} has {len(changes):,} changes, but at most"
@@ -271,9 +278,9 @@ class Collection:
             case Written(stamps):
                 return stamps
             case Mismatch(index, stamp):
-                found = f"has stamp {stamp}" if stamp else "does not exist"
+                actual = f"has stamp {stamp}" if stamp else "does not exist"
                 raise ConflictError(
-                    f"record {changes[index].key!r} of {self.name!r} {found},"
+                    f"record {changes[index].key!r} of {self.name!r} {actual},"
                     f" not {changes[index].expect}",
                     hint="read it again and retry the write",
                 )
@@ -295,7 +302,7 @@ class Collection:
                 raise DataError(f"unexpected reply of the store: {reply!r}", hint="report this bug")
 
     async def _attempt(self, changes: Sequence[_Change]) -> tuple[Origin, Version, Reply]:
-        """Encode the changes for the operating version, and send them."""
+        """Encode the changes in the format that is active now, and send them to the store once."""
         if self._access.current_writer() is None:
             await self._access.catch_up(None, "")
         origin, operating = self._writer()
@@ -309,9 +316,9 @@ class Collection:
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
         sizes = Counter[str]()
-        for one in wire:  # keys are sent, too, and a batch may write the same key many times
-            sizes[one.key] += len(one.key.encode()) + len(
-                one.payload if isinstance(one, Put) else b""
+        for change in wire:  # keys are sent, too, and a batch may write the same key many times
+            sizes[change.key] += len(change.key.encode()) + len(
+                change.payload if isinstance(change, Put) else b""
             )
         total = sizes.total()
         if total > _BYTES_MAX:
@@ -324,7 +331,7 @@ class Collection:
             )
 
     def _warn_of_loss(self, change: _Change, put: Put) -> None:
-        """Log what a record loses, once for each kind of loss."""
+        """Warn, once for each cause, if a written value will be read back differently."""
         what = self.formats.find_change(change.value, put.payload, change.format, put.format)
         if what and what not in self._warned:
             self._warned.add(what)
@@ -333,7 +340,10 @@ class Collection:
                 self._warn_of_types("Once the last node has a peerupgrade with protocol level 3")
 
     def announce_types(self) -> None:
-        """Log that values keep their types from now on, unless the collection is plain."""
+        """Log that values such as dates are now read back with their types, not as strings.
+
+        A collection that has asked for plain values logs nothing.
+        """
         if not self.formats.is_plain:
             self._warn_of_types(
                 "Every node now has a peerupgrade with protocol level 3. From now on"
@@ -386,7 +396,7 @@ def _check_keys(*keys: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Change:
-    """A change whose value is not encoded yet."""
+    """One write or deletion in a batch, before its value is encoded."""
 
     key: str
     value: Any
@@ -418,7 +428,7 @@ class WriteBatch:
         expect: int | None = None,
         format: str | None = None,  # noqa: A002 - the best name
     ) -> None:
-        """Write a record when the batch is committed; see `Collection.put`."""
+        """Add the write of a record to the batch. The arguments are those of `Collection.put`."""
         _check_keys(key)
         try:
             ttl_ms = max(1, round(ttl_s * 1000)) if ttl_s else 0
@@ -428,19 +438,21 @@ class WriteBatch:
         self._changes.append(_Change(key, value, format, ttl_ms, expect))
 
     def delete(self, key: str, *, expect: int | None = None) -> None:
-        """Delete a record when the batch is committed; see `Collection.delete`."""
+        """Add the deletion of a record to the batch, with the arguments of `Collection.delete`."""
         _check_keys(key)
         self._changes.append(_Change(key, None, None, 0, expect, delete=True))
 
     async def commit(self) -> tuple[int, ...]:
-        """Make all changes, in one round trip. Each `expect` refers to the state before the batch.
+        """Apply all changes of the batch atomically, in one round trip.
+
+        Each `expect` refers to the state before the batch.
 
         Returns:
             The new stamps of the records, in the order of the changes; 0 for deleted ones.
 
         Raises:
-            StaleVersionError, ConflictError, DataError: as for `Collection.put`; nothing was
-                written. The batch keeps its changes after an error.
+            StaleVersionError, ConflictError, DataError: These are raised as in `Collection.put`,
+                and nothing was written. The batch keeps its changes after an error.
         """
         changes = tuple(self._changes)
         stamps = await self._collection.write(changes)

@@ -1,4 +1,4 @@
-"""Formats of one collection, and conversion between them.
+"""Converts the values of a collection between the data formats of different releases.
 
 Theory of operation: a program works with values in the newest format that it knows. When it reads a
 document, the value is decoded in the format of the document, then upgraded step by step. When it
@@ -32,7 +32,10 @@ def _unchanged(value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """A format. `upgrade` converts from the previous format, `downgrade` to it."""
+    """One data format of a collection, with the functions that convert values.
+
+    `upgrade` converts a value from the previous format, and `downgrade` converts it back.
+    """
 
     version: Version
     encode: Codec
@@ -42,10 +45,10 @@ class Format:
 
 
 class Formats:
-    """Registered formats of one collection, oldest first.
+    """The registered data formats of one collection, and the conversions between them.
 
     Attributes:
-        is_plain: Values are written and read without their types, at every protocol level.
+        is_plain: Whether values are written and read without their types, at every protocol level.
     """
 
     def __init__(
@@ -69,11 +72,11 @@ class Formats:
         upgrade: Codec | None,
         downgrade: Codec | None,
     ) -> None:
-        """Register the format that `version` introduced; oldest first.
+        """Register the data format that release `version` introduced. Begin with the oldest.
 
         Raises:
-            ConfigError: it is not newer than the previous one, or has no upgrade.
-            VersionError: the version cannot be read.
+            ConfigError: The format is not newer than the previous one, or has no upgrade.
+            VersionError: The version cannot be read.
         """
         parsed = self._parse(version)
         if self._formats and parsed <= self._formats[-1].version:
@@ -94,16 +97,16 @@ class Formats:
 
     @property
     def versions(self) -> tuple[Version, ...]:
-        """Versions of the formats, oldest first."""
-        return tuple(one.version for one in self._formats)
+        """The versions that introduced the registered formats, oldest first."""
+        return tuple(fmt.version for fmt in self._formats)
 
     def written_at(self, operating: Version) -> str:
-        """Return the format that is written at an operating version.
+        """Return the format that a node writes while it behaves as the version `operating`.
 
         Raises:
-            DataError: no registered format is old enough.
+            DataError: No registered format is old enough.
         """
-        fitting = [one for one in self._formats if one.version <= operating]
+        fitting = [fmt for fmt in self._formats if fmt.version <= operating]
         if not fitting:
             raise DataError(
                 f"collection {self.collection!r} has no format for version {operating}",
@@ -112,29 +115,26 @@ class Formats:
         return str(fitting[-1].version)
 
     def encode(self, value: Any, given: str | None, wanted: str) -> bytes:
-        """Encode a value as the payload of a document.
+        """Convert a value from the format `given` to `wanted`, and encode it for storage.
 
-        Args:
-            value: the value.
-            given: format of the value; None: the newest one.
-            wanted: format to write.
+        If `given` is None, the value has the newest format.
 
         Raises:
-            DataError: a format in between has no downgrade, or msgpack cannot represent the value.
+            DataError: A format in between has no downgrade, or msgpack cannot represent the value.
         """
         begin = len(self._formats) - 1 if given is None else self._index(given)
         end = self._index(wanted)
-        for one in self._formats[begin + 1 : end + 1]:
-            assert one.upgrade is not None
-            value = one.upgrade(value)
-        for one in reversed(self._formats[end + 1 : begin + 1]):
-            if one.downgrade is None:
+        for fmt in self._formats[begin + 1 : end + 1]:
+            assert fmt.upgrade is not None
+            value = fmt.upgrade(value)
+        for fmt in reversed(self._formats[end + 1 : begin + 1]):
+            if fmt.downgrade is None:
                 raise DataError(
-                    f"format {one.version} of {self.collection!r} has no downgrade, but the node"
+                    f"format {fmt.version} of {self.collection!r} has no downgrade, but the node"
                     f" still writes format {wanted}",
                     hint=f"give a value in that format, with format={wanted!r}",
                 )
-            value = one.downgrade(value)
+            value = fmt.downgrade(value)
         try:
             return self._encode(value, end)
         except RecursionError as error:
@@ -151,15 +151,15 @@ class Formats:
             ) from error
 
     def decode(self, document: StoredDocument) -> Any:
-        """Decode a document to a value in the newest format.
+        """Decode a stored document, and upgrade its value to the newest format.
 
         Raises:
-            DataError: the format is not registered, or the payload is invalid.
+            DataError: The format is not registered, or the payload is invalid.
         """
         return self._decode(document, len(self._formats) - 1)
 
     def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
-        """Convert a document to a newer format; an error is part of the result."""
+        """Convert a stored document to a newer format. An error is returned, not raised."""
         try:
             end = self._index(target)
             value = self._decode(document, end)
@@ -178,10 +178,10 @@ class Formats:
     def is_reversible(self, newer: str, older: str) -> bool:
         """Check whether every format from `newer` down to `older` has a downgrade."""
         between = self._formats[self._index(older) + 1 : self._index(newer) + 1]
-        return all(one.downgrade is not None for one in between)
+        return all(fmt.downgrade is not None for fmt in between)
 
     def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
-        """Convert a document back; return why it differs from the original, or ""."""
+        """Downgrade a converted document; return why it differs from the original, or else ""."""
         try:
             value = self._decode(newer, self._index(newer.format))
             payload = self.encode(value, newer.format, older.format)
@@ -193,12 +193,12 @@ class Formats:
         return "the downgrade returns a different value than the original"
 
     def find_unkept(self, newer: StoredDocument, older: str) -> set[str]:
-        """Return the fields of a value whose changes are lost in an older format."""
+        """Return the fields whose changes are lost when a value is written in an older format."""
         newest = self._index(newer.format)
         value = self._decode(newer, newest)
         unkept = set()
-        for name, found in value.items() if isinstance(value, dict) else ():
-            changed = {**value, name: _another(found)}
+        for name, field_value in value.items() if isinstance(value, dict) else ():
+            changed = {**value, name: _another(field_value)}
             try:
                 payload = self.encode(changed, newer.format, older)
                 back = self._decode(StoredDocument(older, 0, payload), newest)
@@ -220,42 +220,46 @@ class Formats:
                 f"a record of {self.collection!r} is not valid msgpack ({error})",
                 hint="check whether another program uses the same keys",
             ) from error
-        for one in self._formats[begin + 1 : end + 1]:
-            assert one.upgrade is not None
-            value = one.upgrade(value)
+        for fmt in self._formats[begin + 1 : end + 1]:
+            assert fmt.upgrade is not None
+            value = fmt.upgrade(value)
         return value
 
     def _encode(self, value: Any, place: int) -> bytes:
-        """Encode a value of a format. The application's own codecs get plain values, as ever."""
-        one = self._formats[place]
-        is_own = one.encode is not _unchanged or one.decode is not _unchanged
+        """Encode a value in the format at index `place` of the list of formats.
+
+        A format with its own `encode` or `decode` function is stored without extended types, so
+        that these functions get the same plain values as in earlier releases.
+        """
+        fmt = self._formats[place]
+        is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
         keeps_types = self._keeps_types() and not (is_own or self.is_plain)
-        return types.encode(one.encode(value), keeps_types=keeps_types)
+        return types.encode(fmt.encode(value), keeps_types=keeps_types)
 
     def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
-        """Return what a value that is written loses, for its author; "" if nothing.
+        """Describe how a written value will differ when it is read back, or return "".
 
         Args:
-            value: the value as it was given.
-            payload: the value as it is stored.
-            given: format of the value; None: the newest one.
-            stored: format of the payload.
+            value: The value as the program gave it.
+            payload: The value as it is stored.
+            given: The format of `value`; None means the newest one.
+            stored: The format of `payload`.
         """
         begin = len(self._formats) - 1 if given is None else self._index(given)
         try:
-            found = self._decode(StoredDocument(stored, 0, payload), begin)
-            if begin < self._index(stored) or found == value or repr(found) == repr(value):
+            read_back = self._decode(StoredDocument(stored, 0, payload), begin)
+            if begin < self._index(stored) or read_back == value or repr(read_back) == repr(value):
                 return ""
-            if self.is_plain and found == types.plain(value):
+            if self.is_plain and read_back == types.plain(value):
                 return ""  # the author has asked for that
         except Exception:  # noqa: BLE001 - codecs may raise anything, and so may `==`
             return ""
         what = "it is read back as another value"
-        if isinstance(found, dict) and isinstance(value, dict):
-            names = sorted(str(key) for key in value if found.get(key) != value[key])
+        if isinstance(read_back, dict) and isinstance(value, dict):
+            names = sorted(str(key) for key in value if read_back.get(key) != value[key])
             what = f"{', '.join(names)} changes or is lost when it is read back"
-        elif type(found) is not type(value):
-            what = f"{type(value).__name__} is read back as {type(found).__name__}"
+        elif type(read_back) is not type(value):
+            what = f"{type(value).__name__} is read back as {type(read_back).__name__}"
         return (
             what if begin == self._index(stored) else f"{what}, because format {stored} is written"
         )
@@ -272,7 +276,7 @@ class Formats:
 
 
 def _another(value: Any) -> Any:
-    """Return another value of the same type, if that is easy."""
+    """Return a value that differs from the given one, of the same type where that is easy."""
     match value:
         case bool():
             return not value

@@ -1,4 +1,4 @@
-"""Latency of the application's data commands, which controls the pace of a conversion."""
+"""Measures the application's data requests, so that a background conversion can yield to them."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ _SAMPLES_MIN = 20
 
 @dataclass(slots=True)
 class LatencyMeter:
-    """Recent latencies, and the baseline without a conversion."""
+    """Tracks the latency of recent data requests, and its baseline when no data is converted."""
 
     _recent: deque[float] = field(default_factory=lambda: deque(maxlen=_SAMPLES))
     _baseline_s: float = 0.0
 
     def record(self, seconds: float) -> None:
-        """Add the latency of one command."""
+        """Add the latency of one data request."""
         self._recent.append(seconds)
 
     def take(self) -> ObservedLatency:
-        """Return the latency since the last call, with the baseline."""
+        """Return the 95th percentile of the latencies since the last call, and the baseline."""
         recent_s = _p95(self._recent)
         self._recent.clear()
         return ObservedLatency(recent_s, self._baseline_s)
 
     def set_baseline(self) -> None:
-        """Use the recent latencies as the baseline, because no conversion is in progress."""
+        """Take the recent latencies as the normal level. Call this while no data is converted."""
         if len(self._recent) >= _SAMPLES_MIN:
             self._baseline_s = _p95(self._recent)
 

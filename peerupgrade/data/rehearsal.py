@@ -1,4 +1,4 @@
-"""Rehearses a conversion on a sample of the live documents, without writing.
+"""Tries out a conversion of shared data on a sample of the live documents, without writing.
 
 Theory of operation: a scan returns documents in no particular order, so the first ones are a
 sample. Documents in an older format are converted with the real codecs, and then converted back, as
@@ -21,7 +21,8 @@ from peerupgrade.errors import UnavailableError
 from peerupgrade.ports import Store
 
 _PAGE_DOCUMENTS = 100
-_UNKEPT_DOCUMENTS = 10  # whose fields are changed, one by one, to see whether they are kept
+# In this many documents, each field is changed to see whether the older format keeps the change.
+_UNKEPT_DOCUMENTS = 10
 
 
 async def rehearse(
@@ -31,55 +32,53 @@ async def rehearse(
     parts: Mapping[str, CollectionView],
     sample: int,
 ) -> Rehearsal:
-    """Convert up to `sample` documents of a collection to the format of `version`, writing none.
+    """Convert up to `sample` documents of a collection for `version`, without writing them.
 
-    Args:
-        formats: of the collection.
-        store: has the documents.
-        version: to convert to.
-        parts: name -> counters of each part of the collection; one without partitions is one part.
-        sample: number of documents.
+    `parts` has the counters of each part of the collection, by name. A collection without
+    partitions consists of one part.
 
     Raises:
-        UnavailableError: the store does not answer.
-        DataError: no format is registered for this version.
+        UnavailableError: The store does not answer.
+        DataError: No format is registered for this version.
     """
     records = dict(merged(list(parts.values())).counts)
-    found = Rehearsal(formats.collection, formats.written_at(version), records)
-    cursor, sample = "", min(sample, found.to_convert)
-    while cursor != "0" and found.sampled < sample:
+    rehearsal = Rehearsal(formats.collection, formats.written_at(version), records)
+    cursor, sample = "", min(sample, rehearsal.to_convert)
+    while cursor != "0" and rehearsal.sampled < sample:
         began_s = time.perf_counter()
         reply = await store.call(Scan(formats.collection, cursor or "0", _PAGE_DOCUMENTS))
         if not isinstance(reply, Scanned):
             reason = reply.reason if isinstance(reply, Failed) else repr(reply)
             raise UnavailableError(f"{formats.collection!r} cannot be read: {reason}")
-        found.store_s += time.perf_counter() - began_s
-        found.scanned += len(reply.documents)
+        rehearsal.store_s += time.perf_counter() - began_s
+        rehearsal.scanned += len(reply.documents)
         for key, document in reply.documents:
-            if document.format != found.target and found.sampled < sample:
-                _try_document(found, formats, key, document)
+            if document.format != rehearsal.target and rehearsal.sampled < sample:
+                _try_document(rehearsal, formats, key, document)
         cursor = reply.cursor
-    return found
+    return rehearsal
 
 
-def _try_document(found: Rehearsal, formats: Formats, key: str, document: StoredDocument) -> None:
-    found.sampled += 1
+def _try_document(
+    rehearsal: Rehearsal, formats: Formats, key: str, document: StoredDocument
+) -> None:
+    rehearsal.sampled += 1
     began_s = time.perf_counter()
-    converted = formats.convert(key, document, found.target)
-    found.codec_s += time.perf_counter() - began_s
+    converted = formats.convert(key, document, rehearsal.target)
+    rehearsal.codec_s += time.perf_counter() - began_s
     error = converted.error
     if not error:
-        found.converted += 1
-        found.bytes_before += len(document.payload)
-        found.bytes_after += len(converted.payload)
-        if formats.is_reversible(found.target, document.format):
-            newer = StoredDocument(found.target, 0, converted.payload)
+        rehearsal.converted += 1
+        rehearsal.bytes_before += len(document.payload)
+        rehearsal.bytes_after += len(converted.payload)
+        if formats.is_reversible(rehearsal.target, document.format):
+            newer = StoredDocument(rehearsal.target, 0, converted.payload)
             error = formats.find_loss(newer, document)
-            if found.converted <= _UNKEPT_DOCUMENTS:
-                found.unkept |= formats.find_unkept(newer, document.format)
+            if rehearsal.converted <= _UNKEPT_DOCUMENTS:
+                rehearsal.unkept |= formats.find_unkept(newer, document.format)
         else:
-            found.is_reversible = False
+            rehearsal.is_reversible = False
     if error:
-        found.failed += 1
-        if len(found.failures) < FAILURES_MAX:
-            found.failures.append(Failure(key, document.format, error))
+        rehearsal.failed += 1
+        if len(rehearsal.failures) < FAILURES_MAX:
+            rehearsal.failures.append(Failure(key, document.format, error))

@@ -1,4 +1,4 @@
-"""Values as msgpack, so that they are read as what they were: dates, decimals, tuples and so on.
+"""Encodes values as msgpack so that dates, decimals, tuples and the like keep their types.
 
 msgpack has numbers of 64 bits, strings, lists, dicts and times with a time zone. Every other type
 here is an extension of it, which releases before protocol level 3 cannot read.
@@ -19,21 +19,21 @@ from uuid import UUID
 import msgspec
 from msgspec.msgpack import Ext
 
-TYPES_LEVEL = 3  # of the protocol
+TYPES_LEVEL = 3  # the protocol level from which all members can read the extensions
 
 _Codec: TypeAlias = Callable[[Any], Any]
 # Code of the extension -> type, function that makes it plain, and its inverse.
 _EXTENSIONS: dict[int, tuple[type, _Codec, _Codec]] = {
-    100: (tuple, lambda value: [_marked(one) for one in value], tuple),
-    101: (set, lambda value: [_marked(one) for one in value], set),
-    102: (frozenset, lambda value: [_marked(one) for one in value], frozenset),
+    100: (tuple, lambda value: [_marked(item) for item in value], tuple),
+    101: (set, lambda value: [_marked(item) for item in value], set),
+    102: (frozenset, lambda value: [_marked(item) for item in value], frozenset),
     103: (datetime, datetime.isoformat, datetime.fromisoformat),
     104: (date, date.isoformat, date.fromisoformat),
     105: (time, time.isoformat, time.fromisoformat),
     106: (
         timedelta,
         lambda value: [value.days, value.seconds, value.microseconds],
-        lambda parts: timedelta(*parts),
+        lambda units: timedelta(*units),
     ),
     107: (Decimal, str, Decimal),
     108: (UUID, str, UUID),
@@ -45,10 +45,11 @@ _INTEGERS = range(-(2**63), 2**64)  # of msgpack
 
 
 def encode(value: Any, *, keeps_types: bool) -> bytes:
-    """Encode a value; without `keeps_types`, dates become strings, for example.
+    """Encode a value as msgpack. Without `keeps_types`, dates become strings, for example.
 
     Raises:
-        TypeError, ValueError, OverflowError, msgspec.MsgspecError: msgpack cannot represent it.
+        TypeError, ValueError, OverflowError, msgspec.MsgspecError: msgpack cannot represent the
+            value.
     """
     try:
         plain = msgspec.msgpack.encode(value)
@@ -62,16 +63,16 @@ def encode(value: Any, *, keeps_types: bool) -> bytes:
 
 
 def decode(payload: bytes) -> Any:
-    """Decode a value.
+    """Decode a msgpack value, and restore extended types such as dates and tuples.
 
     Raises:
-        msgspec.MsgspecError: it is not valid msgpack.
+        msgspec.MsgspecError: The payload is not valid msgpack.
     """
     return msgspec.msgpack.decode(payload, ext_hook=_unmarked)
 
 
 def plain(value: Any) -> Any:
-    """Return a value as it is read back if it was stored without its types."""
+    """Return a value as it would be read back without its types, with dates as strings, say."""
     try:
         return decode(encode(value, keeps_types=False))
     except OverflowError:  # an integer of more than 64 bits, which was stored with its type
@@ -79,19 +80,19 @@ def plain(value: Any) -> Any:
 
 
 def is_same(value: Any, payload: bytes) -> bool:
-    """True if a payload is decoded to an equal value."""
+    """Return True if decoding the payload gives back the same value."""
     try:
-        found = decode(payload)
-        return bool(found == value) or repr(found) == repr(value)  # such as nan
+        decoded = decode(payload)
+        return bool(decoded == value) or repr(decoded) == repr(value)  # such as nan
     except Exception:  # noqa: BLE001 - keys that cannot be hashed, or what `==` raises
         return False
 
 
 def encode_json(value: Any, *, keeps_types: bool) -> str:
-    """Encode a value as JSON. One that JSON would change is packed in it as msgpack.
+    """Encode a value as JSON. A value that JSON would alter is embedded as msgpack instead.
 
     Raises:
-        TypeError, ValueError, OverflowError, msgspec.MsgspecError: JSON cannot represent it.
+        TypeError, ValueError, OverflowError, msgspec.MsgspecError: JSON cannot represent the value.
     """
     if not keeps_types:
         return msgspec.json.encode(value).decode()
@@ -104,24 +105,24 @@ def encode_json(value: Any, *, keeps_types: bool) -> str:
 
 
 def decode_json(text: str) -> Any:
-    """Reverse `encode_json`."""
+    """Decode JSON text, and unpack a value that `encode_json` has embedded as msgpack."""
     value = msgspec.json.decode(text)
     is_packed = isinstance(value, dict) and list(value) == [_PACKED]
     return decode(b64decode(value[_PACKED])) if is_packed else value
 
 
 def _marked(value: Any) -> Any:
-    """Replace the types that msgpack does not have by extensions."""
+    """Replace the values of types that msgpack lacks, such as tuples, by msgpack extensions."""
     if is_dataclass(value) and not isinstance(value, type):
-        names = [one.name for one in fields(value) if not one.name.startswith("_")]
+        names = [field.name for field in fields(value) if not field.name.startswith("_")]
         value = {name: getattr(value, name) for name in names}  # like msgspec
     if isinstance(value, dict):
-        pairs = [(_marked(key), _marked(one)) for key, one in value.items()]
+        pairs = [(_marked(key), _marked(item)) for key, item in value.items()]
         if any(isinstance(key, Ext) for key, _ in pairs):
             return Ext(_PAIRS, msgspec.msgpack.encode(pairs))
         return dict(pairs)
     if isinstance(value, list):
-        return [_marked(one) for one in value]
+        return [_marked(item) for item in value]
     if isinstance(value, datetime) and value.tzinfo is not None:
         return value
     if isinstance(value, int) and value in _INTEGERS:

@@ -1,7 +1,7 @@
-"""Converts core types to text and bytes, and back.
+"""Serialises the cluster's state and messages for the store, the disk and the network.
 
-`fields` is for the store and the disk. `packets`, `frames`, `keyring` and `guards` are for gossip;
-import them by name.
+`fields` is for the store and the disk. `packets`, `frames`, `keyring` and `packet_guards` are for
+gossip; import them by name.
 """
 
 from peerupgrade.wire.fields import (

@@ -1,4 +1,4 @@
-"""Converts core types for the store, its channels and the disk.
+"""Serialises the cluster's state and messages for the store, its pub/sub channels and the disk.
 
 Theory of operation: every value becomes a flat map of strings with one entry per field, because
 that fits a hash in the store and can be compared by scripts. A version has two entries: its text,
@@ -52,12 +52,12 @@ _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
 
 
 class RecordChange(Struct, frozen=True):
-    """Message about a commit.
+    """A broadcast that carries only the changes to the cluster's state, not all of it.
 
     Attributes:
-        before, after: marks of the record before and after it.
-        fields: as in the store, but only those that it has changed.
-        rollout: how it has changed, if the fields do not contain it; "": not at all.
+        before, after: Hashes that identify the cluster record before and after the change.
+        fields: The changed fields, in the form that they have in the store.
+        rollout: How the rollout has changed, if `fields` does not contain it; "" if it has not.
     """
 
     before: str
@@ -77,15 +77,15 @@ _PLAIN_BROADCASTS: Mapping[str, type[RecordChange | broadcasts.FloorAcknowledged
 
 
 def record_to_fields(record: ClusterRecord) -> dict[str, str]:
-    """Convert the cluster record to a map of strings."""
+    """Convert the cluster's state to the map of strings that the store keeps."""
     return _flat(record)
 
 
 def record_from_fields(fields: Mapping[str, str]) -> ClusterRecord:
-    """Read the cluster record; unknown fields are ignored.
+    """Parse the cluster's state from the store's map of strings, ignoring unknown fields.
 
     Raises:
-        DataError: a field cannot be read, or one without a default is missing.
+        DataError: A field cannot be read, or one without a default is missing.
     """
     return _from_fields(ClusterRecord, fields)
 
@@ -96,48 +96,51 @@ def member_to_fields(member: Member) -> dict[str, str]:
 
 
 def member_from_fields(fields: Mapping[str, str]) -> Member:
-    """Read a member.
+    """Parse the state of a member from the store's map of strings.
 
     Raises:
-        DataError: as for the record.
+        DataError: A field cannot be read, or one without a default is missing.
     """
     return _from_fields(Member, fields)
 
 
 def tombstone_from_fields(fields: Mapping[str, str]) -> Tombstone:
-    """Read a tombstone, which a script has written.
+    """Parse the store's entry about a member that was excluded from the cluster.
 
     Raises:
-        DataError: as for the record.
+        DataError: A field cannot be read, or one without a default is missing.
     """
     return _from_fields(Tombstone, fields)
 
 
 def slot_from_fields(fields: Mapping[str, str]) -> Slot:
-    """Read a slot, which a script has written.
+    """Parse the store's entry for a slot, which is the permission to take one node down.
 
     Raises:
-        DataError: as for the record.
+        DataError: A field cannot be read, or one without a default is missing.
     """
     return _from_fields(Slot, fields)
 
 
 def hook_from_fields(fields: Mapping[str, str]) -> HookState:
-    """Read the progress of a step, which a script has written.
+    """Parse the stored progress of a hook or migration.
 
     Raises:
-        DataError: as for the record.
+        DataError: A field cannot be read, or one without a default is missing.
     """
     return _from_fields(HookState, fields)
 
 
 def request_to_fields(request: Request) -> _Fields:
-    """Convert a request to a map of strings; a record or member in it becomes a nested map."""
+    """Convert a request to the map of strings that its Lua script takes.
+
+    A cluster record or a member in the request becomes a nested map.
+    """
     return _to_fields(request)
 
 
 def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChange | None:
-    """Read a message from a channel; None if it is unknown or invalid."""
+    """Parse a pub/sub message of the store, or return None if it is unknown or invalid."""
     try:
         fields = _DECODER.decode(text)
         name = str(fields.get("kind"))
@@ -150,7 +153,10 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
-    """Convert a message that a member sends itself; scripts write the others."""
+    """Encode a member's acknowledgement for publication to the master.
+
+    It is the only broadcast that nodes send themselves. Lua scripts write all others.
+    """
     return msgspec.json.encode({**_flat(message), "kind": "floor_acknowledged"})
 
 
@@ -195,7 +201,7 @@ def _clean(text: str) -> str:
 
 @cache
 def _key_names(kind: type) -> Mapping[str, str]:
-    """Map the names of the fields to the name of the key entry, or to "" if it is no version."""
+    """Map each field of a type to the name of its sort key entry, or to "" if it is no version."""
     return {
         name: f"{name}_key" if Version in (hint, *get_args(hint)) else ""
         for name, hint in get_type_hints(kind).items()
@@ -210,10 +216,10 @@ def _from_fields(kind: type[_T], fields: Mapping[str, Any]) -> _T:
 
 
 def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Read the values of those fields of a type that are there.
+    """Parse the entries of a map of strings that are fields of `kind`, and ignore the others.
 
     Raises:
-        DataError: one cannot be read.
+        DataError: A value cannot be read.
     """
     values, readers = dict[str, Any](), _readers(kind)
     for name, text in fields.items():
@@ -239,7 +245,10 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
 
 @cache
 def _readers(kind: type) -> Mapping[str, tuple[Callable[[Any], object], bool, str]]:
-    """Map the fields to the function that reads them, whether "" means None, and their key."""
+    """Work out how to parse each field of a type.
+
+    Each name maps to its parsing function, whether "" means None, and the name of its sort key.
+    """
     hints = get_type_hints(kind)
     return {name: (*_reader(hints[name]), key) for name, key in _key_names(kind).items()}
 
@@ -267,7 +276,10 @@ def _read_nested(kind: type, fields: Any) -> object:
 
 @lru_cache(maxsize=64)  # a master reads the same few versions from thousands of members
 def _read_version(text: Any, key: Any) -> Version:
-    """Read a version; gossip omits the keys of PEP 440 versions, which follow from the text."""
+    """Build a version from its text and its sort key.
+
+    Gossip omits the keys of PEP 440 versions, because they follow from the text.
+    """
     if not key:
         return parse_version(text)
     if not (_VERSION.fullmatch(text) and _KEY.fullmatch(key)):
@@ -284,7 +296,7 @@ RESTORE_HINT = "restore the file from a backup, or remove it and start the node 
 
 
 def persisted_to_bytes(state: PersistedState) -> bytes:
-    """Convert the persisted state of a node: a header with a checksum, then msgpack."""
+    """Encode a node's state for its disk, as a header with a checksum followed by msgpack."""
     payload = msgspec.msgpack.encode(_to_fields(state))
     return _HEADER.pack(_MAGIC, _FORMAT, len(payload), zlib.crc32(payload)) + payload
 
@@ -292,14 +304,14 @@ def persisted_to_bytes(state: PersistedState) -> bytes:
 def persisted_from_bytes(
     data: bytes, convert: Callable[[Mapping[str, Any]], Mapping[str, Any]] | None = None
 ) -> PersistedState:
-    """Read the persisted state of a node.
+    """Decode the state that a node has saved on its disk.
 
     Args:
-        data: bytes of `persisted_to_bytes`.
-        convert: brings the fields of an older release to today's format.
+        data: The result of `persisted_to_bytes`.
+        convert: A function that brings the fields of an older release to today's format.
 
     Raises:
-        DataError: it is truncated or damaged, or has another format.
+        DataError: The data is truncated or damaged, or has another format.
     """
     if len(data) < _HEADER.size:
         raise DataError("the persisted state is truncated", hint=RESTORE_HINT)

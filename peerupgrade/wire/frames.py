@@ -1,4 +1,4 @@
-"""Frames: packets as sent over the network, encrypted or at least with a checksum.
+"""Wraps gossip packets in frames for the network, which are encrypted or at least checksummed.
 
 Theory of operation: a frame is a header and a payload.
 
@@ -56,14 +56,16 @@ _ARRAY_BYTES = 4  # a longer array of news has a longer header
 
 
 class Frames:
-    """Makes and reads the frames of one node.
+    """Wraps one node's gossip packets in encrypted or checksummed frames, and unwraps others'.
 
     Args:
-        cluster: name of the cluster. Frames of other clusters are refused, even with the same key.
-        keyring: keys for sealed frames; plain ones are then refused. None: the reverse.
+        cluster: The name of the cluster. Frames of other clusters are refused, even with the same
+            key.
+        keyring: The encryption keys. With them, only encrypted frames are accepted; with None, only
+            plain ones.
 
     Attributes:
-        keyring: can be replaced at any time.
+        keyring: The keys in use, which can be replaced at any time.
     """
 
     def __init__(self, cluster: str, keyring: Keyring | None = None) -> None:
@@ -74,16 +76,16 @@ class Frames:
         self._counter = _COUNTER_END
 
     def datagram(self, packet: Packet) -> bytes | None:
-        """Make a frame that fits into a datagram.
+        """Encode a gossip packet as a frame that fits into a UDP datagram.
 
-        News that do not fit are dropped, the last ones first: other packets will carry them. Only a
-        table is always complete.
+        News about other nodes that do not fit are dropped, the last ones first, because other
+        packets will carry them. A packet with the full table of nodes is never shortened.
 
         Returns:
-            The frame, or None if the packet needs a stream.
+            The frame, or None if the packet must be sent over TCP.
 
         Raises:
-            FrameError: the packet cannot be encoded.
+            FrameError: The packet cannot be encoded.
         """
         payload = packet_to_bytes(packet)
         spare = _datagram_bytes(packet) - self._overhead
@@ -95,10 +97,10 @@ class Frames:
         return self._seal(payload)
 
     def stream(self, packet: Packet) -> bytes:
-        """Make a frame for a stream.
+        """Encode a gossip packet as a frame for a TCP connection, without shortening it.
 
         Raises:
-            FrameError: the packet is too large, or cannot be encoded.
+            FrameError: The packet is too large, or cannot be encoded.
         """
         payload = packet_to_bytes(packet)
         size = len(payload) + self._overhead
@@ -110,10 +112,10 @@ class Frames:
         return self._seal(payload)
 
     def open(self, frame: bytes, bytes_max: int = STREAM_BYTES_MAX) -> Packet:
-        """Read the packet in a frame.
+        """Verify and decrypt a frame from the network, and return the gossip packet in it.
 
         Raises:
-            FrameError: the frame is refused. Other exceptions never occur, whatever the bytes.
+            FrameError: The frame is refused. Other exceptions never occur, whatever the bytes.
         """
         if len(frame) > bytes_max:
             raise FrameError(
@@ -198,7 +200,7 @@ def _datagram_bytes(packet: Packet) -> int:
 
 
 def _fitting(packet: Ping | PingRequest | Ack | Update, spare: int) -> Packet | None:
-    """Drop the last news of a packet until it takes at most `spare` bytes."""
+    """Drop news from the end of a packet until it fits `spare` bytes; None if it never fits."""
     spare -= len(packet_to_bytes(replace(packet, news=()))) + _ARRAY_BYTES
     if spare < 0:
         return None

@@ -1,4 +1,4 @@
-"""Keys that the nodes of a cluster share. One of them encrypts; any of them can decrypt.
+"""The keys that encrypt the gossip between nodes. One key encrypts, and any of them can decrypt.
 
 Theory of operation: a frame contains the id of its key, the first bytes of a hash of the key, so a
 node tries only that one. To replace a key without interruption, add the new one on all nodes, then
@@ -26,8 +26,8 @@ class Key:
     """One key of AES-256-GCM.
 
     Attributes:
-        id: identifies the key in frames, without revealing it.
-        name: the id in hexadecimal.
+        id: A short hash that identifies the key in frames without revealing it.
+        name: The id in hexadecimal.
     """
 
     __slots__ = ("_cipher", "_invalid", "_secret", "id", "name")
@@ -54,10 +54,11 @@ class Key:
 
     @classmethod
     def from_text(cls, text: str) -> Key:
-        """Read a key from its text form.
+        """Parse a key from its base64 text.
 
         Raises:
-            ConfigError: the text is not a key. The message does not repeat it: it may be a typo.
+            ConfigError: The text is not a key. The message does not repeat it, because it may be a
+                real key with a typo.
         """
         try:
             secret = b64decode(text.strip(), validate=True)
@@ -82,7 +83,7 @@ class Key:
         """Decrypt `sealed` and verify `header`.
 
         Raises:
-            FrameError: one of them was changed, or belongs to another cluster.
+            FrameError: The data or the header was changed, or belongs to another cluster.
         """
         try:
             return self._cipher.decrypt(nonce, sealed, header)
@@ -93,10 +94,10 @@ class Key:
 
 
 class Keyring:
-    """Keys of a node; the first one encrypts.
+    """The keys for a node's gossip. The first key encrypts, and all of them decrypt.
 
     Raises:
-        ConfigError: there are no keys, too many, or two with the same id.
+        ConfigError: There are no keys, too many, or two with the same id.
     """
 
     def __init__(self, keys: Iterable[Key]) -> None:
@@ -116,18 +117,18 @@ class Keyring:
 
     @property
     def sealing(self) -> Key:
-        """The key that encrypts."""
+        """The key that encrypts outgoing packets."""
         return self.keys[0]
 
     def find(self, key_id: bytes) -> Key | None:
-        """Find a key by its id; None if it is not in the keyring."""
+        """Find a key by its id; None if The key is not in the keyring."""
         return self._by_id.get(key_id)
 
     def named(self, name: str) -> Key:
         """Find a key by its name.
 
         Raises:
-            ConfigError: it is not in the keyring.
+            ConfigError: The key is not in the keyring.
         """
         for key in self.keys:
             if key.name == name:
@@ -136,29 +137,29 @@ class Keyring:
         raise ConfigError(f"the keyring has no key {name!r}", hint=f"it has {known}")
 
     def adding(self, key: Key) -> Keyring:
-        """Return a keyring with another key, which only decrypts yet.
+        """Return a copy of the keyring with one more key, which is used only to decrypt for now.
 
         Raises:
-            ConfigError: the key is already there.
+            ConfigError: The key is already there.
         """
         if key.id in self._by_id:
             raise ConfigError(f"key {key.name} is already in the keyring", hint="no action needed")
         return Keyring((*self.keys, key))
 
     def using(self, name: str) -> Keyring:
-        """Return a keyring in which another key encrypts.
+        """Return a copy of the keyring in which the named key encrypts.
 
         Raises:
-            ConfigError: it is not in the keyring.
+            ConfigError: The key is not in the keyring.
         """
         chosen = self.named(name)
         return Keyring((chosen, *(key for key in self.keys if key is not chosen)))
 
     def removing(self, name: str) -> Keyring:
-        """Return a keyring without a key.
+        """Return a copy of the keyring without the named key.
 
         Raises:
-            ConfigError: it is not in the keyring, or it is the one that encrypts.
+            ConfigError: The key is not in the keyring, or it is the one that encrypts.
         """
         removed = self.named(name)
         if removed is self.sealing:

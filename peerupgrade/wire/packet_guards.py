@@ -1,4 +1,4 @@
-"""Protection against replayed frames and floods.
+"""Protects a node against replayed gossip packets and against floods of packets.
 
 Both guards keep a bounded number of entries, whatever is sent.
 """
@@ -13,7 +13,7 @@ _SOURCES_MAX = 4096
 
 
 class ReplayGuard:
-    """Accepts each frame of a session once.
+    """Detects replayed gossip packets, with a sliding window like that of IPsec (RFC 4303).
 
     Theory of operation: a sender numbers its frames within a session, which is a random value of
     its process. For each session the guard keeps the highest number, and one bit for each lower
@@ -33,7 +33,7 @@ class ReplayGuard:
         return len(self._sessions)
 
     def is_first(self, session: bytes, number: int) -> bool:
-        """Check whether a frame is new, and remember it."""
+        """Return True if the frame with this number is new in its session, and remember it."""
         known = self._sessions.get(session)
         if known is None:
             if len(self._sessions) >= _SESSIONS_MAX:
@@ -57,14 +57,14 @@ _WINDOW_BITS = (1 << WINDOW) - 1
 
 
 class SourceLimits:
-    """Rate limits: a token bucket for each known source, and one for all others together.
+    """Limits the rate of gossip packets: each known sender has a token bucket, others share one.
 
     A source is known once it has sent an authentic frame. A flood from forged addresses therefore
     only empties the shared bucket, and cannot displace known sources.
 
     Args:
-        per_s: sustained rate of frames per source.
-        burst: frames that a source may send in a burst.
+        per_s: The sustained rate of frames per source.
+        burst: The number of frames that a source may send in a burst.
     """
 
     def __init__(self, per_s: float = 5_000, burst: float = 10_000) -> None:
@@ -88,7 +88,7 @@ class SourceLimits:
         return True
 
     def add_known(self, source: str, now_s: float) -> None:
-        """Give a source its own bucket, because it has sent an authentic frame."""
+        """Give a sender its own rate limit, because it has sent an authentic frame."""
         if source in self._known:
             self._known.move_to_end(source)
             return

@@ -1,4 +1,4 @@
-"""Converts packets to payloads and back.
+"""Encodes gossip packets as bytes, and decodes them.
 
 Theory of operation: a payload is one byte for the kind of packet, then one msgpack array. Arrays
 have no names, so positions must never change: a release may only append to an array. Older releases
@@ -78,10 +78,10 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def packet_to_bytes(packet: Packet) -> bytes:
-    """Convert a packet to a payload.
+    """Encode a gossip packet as bytes, before any encryption.
 
     Raises:
-        FrameError: it contains invalid text, or a number with more than 64 bits.
+        FrameError: The packet contains invalid text, or a number with more than 64 bits.
     """
     layout = _BY_TYPE[type(packet)]
     sender, digest, *body, beats = layout.values(packet)
@@ -96,10 +96,10 @@ def packet_to_bytes(packet: Packet) -> bytes:
 
 
 def packet_from_bytes(payload: bytes) -> Packet:
-    """Read the packet in a payload.
+    """Decode a gossip packet from the decrypted payload of a frame.
 
     Raises:
-        FrameError: the kind is unknown, or the payload is invalid.
+        FrameError: The kind is unknown, or the payload is invalid.
     """
     if not payload:
         raise FrameError(FrameFault.TOO_SHORT, "a frame has no payload")
@@ -134,7 +134,7 @@ def _check_depth(body: bytes) -> None:
 
 
 def heartbeat_bytes(beat: Heartbeat) -> int:
-    """Size of a heartbeat in a payload."""
+    """Return the number of bytes that one node's heartbeat takes up in a gossip packet."""
     return len(_encode(_heartbeat_to_array(beat)))
 
 
@@ -219,7 +219,7 @@ _decode_fields = msgspec.msgpack.Decoder(dict[str, str] | bytes | None).decode
 
 
 class _RecordEncoder:
-    """Caches the latest record, which is sent to every node."""
+    """Encodes the cluster's state for gossip, and caches the result, which goes to every node."""
 
     def __init__(self) -> None:
         self._record: ClusterRecord | None = None
@@ -232,9 +232,11 @@ class _RecordEncoder:
         return self._raw
 
     def _encode(self, record: ClusterRecord) -> Raw:
-        """Encode fields that differ from their default, without the keys of PEP 440 versions.
+        """Encode the fields of the cluster record that differ from their defaults.
 
-        From level 3 on, all nodes can read compressed ones. Turns differ by little.
+        The sort keys of PEP 440 versions are left out. From protocol level 3 on, all nodes can read
+        a compressed record. Compression pays off because the entries of a rollout's nodes are
+        alike.
         """
         keyless = record.scheme == PEP440.text
         texts = {
@@ -303,13 +305,13 @@ _digest = _cached(_digest_from_bytes, 256)
 
 
 class _Layout:
-    """The array of one kind of packet, for writing and for reading.
+    """Describes how one kind of gossip packet is encoded as a msgpack array, and decoded.
 
     Args:
-        kind: first byte of the payload.
-        packet: its type.
-        fields: those after the sender and the digest, with their limits. A record comes first and
-            the heartbeats come last; the others are in the order of the type.
+        kind: The first byte of the payload.
+        packet: The type of the packet.
+        fields: The fields after the sender and the digest, with their limits. A cluster record
+            comes first and the heartbeats come last. The others are in the order of the type.
     """
 
     def __init__(self, kind: int, packet: Callable[..., Packet], **fields: Any) -> None:

@@ -1,9 +1,10 @@
-"""What a commit changes in the record, so that nodes need not receive all of it.
+"""Describes changes to the cluster's state as differences, so nodes need not receive all of it.
 
 Theory of operation: a rollout in a large cluster commits several times for each node, and its
 record describes every node that is down. So at level 3 a commit broadcasts only the changed fields,
-with marks of the record before and after. The rollout is one field; the master, which knows both,
-describes how it has changed. A node that has another record reads the store.
+with hashes that identify the record before and after. The rollout is one field; the master, which
+knows the old and the new one, describes how it has changed. A node that has another record reads
+the store.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _TURNS = ("turns", "preparing")
 
 
 class _Turns(Struct, frozen=True):
-    """New and changed turns, and the nodes whose turn is over."""
+    """The node upgrades of a rollout that are new or changed, and the nodes whose upgrade ended."""
 
     given: tuple[Turn, ...] = ()
     ended: tuple[str, ...] = ()
@@ -40,7 +41,7 @@ class _RolloutChange(Struct, frozen=True, omit_defaults=True):
 
 
 def mark_of(record: ClusterRecord) -> str:
-    """Identify a record; scripts compute the same text."""
+    """Return a text that identifies one revision of the cluster record, as the Lua scripts do."""
     numbers = f"{record.revision} {record.epoch}"
     return f"{record.generation} {numbers} {record.identity} {record.scheme}"
 
@@ -52,7 +53,10 @@ _decode_change = msgspec.json.Decoder(_RolloutChange).decode
 
 
 def rollout_change(before: Rollout | None, after: Rollout | None) -> str:
-    """Describe how a rollout has changed; "": it has not, or nodes must receive all of it."""
+    """Encode the difference between two states of a rollout as JSON.
+
+    Return "" if nothing has changed, or if nodes must receive the whole rollout.
+    """
     if before is None or after is None or before.id != after.id or before == after:
         return ""
     others = {
@@ -81,7 +85,7 @@ def _turns_change(before: tuple[Turn, ...], after: tuple[Turn, ...]) -> _Turns:
 
 
 def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
-    """Read a message from a channel, for a node that has the record `known`.
+    """Parse a pub/sub message, and apply it to the cluster record `known` if it is a difference.
 
     Returns:
         The message, or None if it is unknown or invalid.
@@ -91,7 +95,7 @@ def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
 
 
 def with_known(change: RecordChange, known: ClusterRecord | None) -> Broadcast:
-    """Apply a change to the record that a node has, and return the message with the new record.
+    """Apply a broadcast difference to a node's cluster record; return a message with the result.
 
     If the change does not fit that record, the result is `StoreUnverified`, which makes the node
     read the store.
@@ -130,11 +134,11 @@ def _with_change(rollout: Rollout, text: str) -> Rollout:
 def _with_turns(turns: tuple[Turn, ...], change: _Turns) -> tuple[Turn, ...]:
     if change == _Turns():
         return turns
-    found = {turn.node: turn for turn in turns}
+    by_node = {turn.node: turn for turn in turns}
     for name in change.ended:
-        found.pop(name, None)
-    found |= {turn.node: turn for turn in change.given}
-    return tuple(found.values())
+        by_node.pop(name, None)
+    by_node |= {turn.node: turn for turn in change.given}
+    return tuple(by_node.values())
 
 
 @cache
