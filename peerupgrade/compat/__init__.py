@@ -1,4 +1,4 @@
-"""Everything that this release does for programs and data of older ones.
+"""Keeps the programs and the stored data of older releases of peerupgrade working.
 
 The tables here map old names to new ones; the places where programs, operators and stored data
 enter the system consult them. Only two other modules know old names, because they need the types

@@ -1,8 +1,8 @@
-"""Converts what release 0.1.0 has stored to the format of today.
+"""Converts what peerupgrade 0.1.0 has stored to today's format.
 
 In a store of that first format, the cluster record has no version scheme. Nodes that still run that
-release would damage converted data, so the cluster gets another generation: the scripts of all
-releases refuse nodes of another one.
+release would damage converted data, so the cluster gets a new generation (the id that tells it from
+other clusters of the same name). The scripts of all releases refuse nodes of another generation.
 """
 
 from __future__ import annotations
@@ -51,10 +51,10 @@ _TURN_STATES = {"runs": "running", "waits": "waiting"}
 
 
 def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[dict[str, str]]:
-    """Convert the hashes of a cluster that have another format today.
+    """Convert a cluster's stored state, members and hook progress from the format of 0.1.0.
 
     Raises:
-        DataError: a value cannot be read.
+        DataError: A value cannot be read.
     """
     own = {_OWN.get(name, name): text for name, text in record.items() if name.startswith("_")}
     slots = {name: text for name, text in own.items() if name.startswith("_slot:")}
@@ -71,7 +71,7 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
 
 
 def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
-    """Add what the record has said since the second format: the steps of a raise in progress."""
+    """Add the list of hooks for the upgrade in progress, which a record of 0.1.0 lacks."""
     if record.data is None or record.floor is None:
         return record
     announced = {
@@ -85,18 +85,17 @@ def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> C
 
 
 def convert_state(fields: Fields) -> dict[str, Any]:
-    """Convert the persisted state of a node."""
-    found = _with_progress(_renamed(fields, _STATE))
-    return found | ({"record": _record(found["record"])} if found.get("record") else {})
+    """Convert the state that a node of peerupgrade 0.1.0 has saved on its disk."""
+    converted = _with_progress(_renamed(fields, _STATE))
+    return converted | ({"record": _record(converted["record"])} if converted.get("record") else {})
 
 
 def own_store(directory: Path) -> Path | None:
-    """Return the directory of a node's own server, which every node without a store once had.
+    """Return the data directory of the private server that a node of 0.1.0 had, or None.
 
-    The node keeps it, under a name that tells it from one that is no longer used.
-
-    Args:
-        directory: for the persisted state of the node.
+    In that release, every node without a store ran a server of its own. The node keeps this server.
+    Its directory is renamed, to tell it from directories that are no longer used. `directory` is
+    the node's state directory.
     """
     old, kept = directory / _OWN_STORE, directory / _KEPT_STORE
     is_first_start = (directory / STATE_FILE).exists() and not (directory / "state").exists()
@@ -106,24 +105,24 @@ def own_store(directory: Path) -> Path | None:
 
 
 def _record(fields: Fields) -> dict[str, str]:
-    found = _without_keys(_renamed(fields, _RECORD))
-    found["generation"] += "-2"
+    converted = _without_keys(_renamed(fields, _RECORD))
+    converted["generation"] += "-2"
     for name in ("rollout", "rollout_end", "downgrade"):
-        found[name] = _in_json(found.get(name), _rollout)
-    return found
+        converted[name] = _in_json(converted.get(name), _rollout)
+    return converted
 
 
 def _member(fields: Fields) -> dict[str, str]:
-    found = _with_progress(_without_keys(_renamed(fields, _MEMBER)))
-    found["collections"] = _in_json(found.get("collections"), _collections)
-    found["steps"] = _in_json(found.get("steps"), _phases)
-    return found
+    converted = _with_progress(_without_keys(_renamed(fields, _MEMBER)))
+    converted["collections"] = _in_json(converted.get("collections"), _collections)
+    converted["steps"] = _in_json(converted.get("steps"), _phases)
+    return converted
 
 
 def _step(fields: Fields) -> tuple[str, str]:
     version_key = parse_version(fields["version"]).key
-    found = _renamed(fields, _STEP) | {"version_key": version_key}
-    return f"{found['phase']} {version_key} {found['name']}", json.dumps(found)
+    converted = _renamed(fields, _STEP) | {"version_key": version_key}
+    return f"{converted['phase']} {version_key} {converted['name']}", json.dumps(converted)
 
 
 def _renamed(fields: Fields, names: Mapping[str, str]) -> dict[str, Any]:
@@ -131,7 +130,7 @@ def _renamed(fields: Fields, names: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _without_keys(fields: Fields) -> dict[str, Any]:
-    """Leave out the sort keys of versions, which are computed anew."""
+    """Drop the stored sort keys of versions, because they are computed again."""
     return {name: value for name, value in fields.items() if not name.endswith("_key")}
 
 
@@ -151,11 +150,11 @@ def _version(text: Any) -> dict[str, str]:
 
 
 def _rollout(fields: Fields) -> dict[str, Any]:
-    """Convert a rollout, a downgrade, or a turn in a rollout."""
-    found = _renamed(fields, _IN_JSON)
-    found["version"] = _version(fields["version"])
-    return found | (
-        {"turns": [_rollout(turn) for turn in found["turns"]]} if "turns" in found else {}
+    """Convert the JSON of a rollout, a downgrade or one node's upgrade from the format of 0.1.0."""
+    converted = _renamed(fields, _IN_JSON)
+    converted["version"] = _version(fields["version"])
+    return converted | (
+        {"turns": [_rollout(turn) for turn in converted["turns"]]} if "turns" in converted else {}
     )
 
 
@@ -169,9 +168,9 @@ def _collections(formats: Mapping[str, list[str]]) -> dict[str, Any]:
 
 
 def _phases(steps: list[str]) -> dict[str, Any]:
-    """Convert "before 2.0" and the like."""
-    found = dict[str, Any]()
-    for step in steps:
-        phase, version = step.split()
-        found.setdefault(phase, []).append(_version(version))
-    return found
+    """Convert a list of hooks such as "before 2.0" to a mapping from each phase to its versions."""
+    by_phase = dict[str, Any]()
+    for hook in steps:
+        phase, version = hook.split()
+        by_phase.setdefault(phase, []).append(_version(version))
+    return by_phase

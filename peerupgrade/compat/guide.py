@@ -1,4 +1,4 @@
-"""Old pages and headings of the guide."""
+"""Maps the guide's former pages and headings to today's, so that old links keep working."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 
 
 def with_old_headings(topic: str, html: str) -> str:
-    """Add anchors to a rendered page, so that links to its old headings arrive."""
+    """Add anchors to a rendered page of the guide, so that links to its old headings still work."""
     for heading, old in HEADINGS.get(topic, {}).items():
         anchors = "".join(f'<span id="{name}"></span>' for name in old)
         opening = f' id="{heading}">' if heading else "<main>"

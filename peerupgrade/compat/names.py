@@ -1,4 +1,4 @@
-"""Old names of settings, and of what programs import, with today's names."""
+"""Maps the old names of settings and of importable classes to today's names."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ def warn(old: str, new: str, *, stacklevel: int = 3) -> None:
 
 
 def export(old: str, new: type) -> type:
-    """Return a base class under its old name, whose subclasses have the old methods."""
+    """Return a renamed base class under its old name, and warn that the name is deprecated.
+
+    Subclasses of the result may still define methods under their old names.
+    """
     warn(f"peerupgrade.{old}", EXPORTS[old], stacklevel=4)
     return _with_old_methods(old, new)
 
@@ -42,20 +45,20 @@ def _with_old_methods(old: str, new: type) -> type:
 
 
 def step_method(steps: object, name: str) -> Any:
-    """Return a method of an object with steps, under its new or old name; None without one."""
-    found = getattr(steps, name, None)
-    if found is None and (old := _STEP_METHODS.get(name)):
-        found = getattr(steps, old, None)
-        if found is not None:
+    """Return a method of a plug-in for upgrade steps, by its new or its old name, or None."""
+    method = getattr(steps, name, None)
+    if method is None and (old := _STEP_METHODS.get(name)):
+        method = getattr(steps, old, None)
+        if method is not None:
             warn(f"{type(steps).__name__}.{old}", name)
-    return found
+    return method
 
 
 # --- settings -------------------------------------------------------------------------------------
 
 
 def option_aliases(setting: str) -> list[str]:
-    """Return the old options of a setting."""
+    """Return the deprecated command-line options that still set a setting."""
     return [_option(old) for old, new in SETTINGS.items() if new == setting]
 
 
@@ -74,11 +77,11 @@ def _option(setting: str) -> str:
 def rename_settings(
     given: MutableMapping[str, Any], name: Callable[[str], str] = str
 ) -> Iterator[str]:
-    """Give settings their new names, and yield the warnings.
+    """Rename deprecated settings in `given` in place, and yield a warning for each.
 
     Args:
-        given: settings of one source.
-        name: returns the name of a setting in that source.
+        given: The settings from one source, such as a file or the environment.
+        name: Returns the name that a setting has in that source.
     """
     for old, new in SETTINGS.items():
         if name(old) in given:

@@ -1,4 +1,4 @@
-"""Old names of what a node offers to its program; methods and arguments warn with the new name."""
+"""Keeps the deprecated methods and arguments of `Node` working, with warnings about new names."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ def old_arguments(**names: str) -> Callable[[_Function], _Function]:
 
 
 def _called(old: str, new: str) -> Any:
-    """Make a method with an old name; the new one may be that of an attribute."""
+    """Make a deprecated method that warns, and then calls its replacement.
+
+    `new` may be a dotted path, such as `operations.events`.
+    """
 
     def call(self: object, *args: Any, **given: Any) -> Any:
         warn(f"Node.{old}", new)
@@ -49,7 +52,7 @@ def _called(old: str, new: str) -> Any:
 
 
 def _awaited(old: str, new: str) -> Any:
-    """Make an asynchronous method, otherwise as `_called`."""
+    """Make a deprecated asynchronous method that warns, and then awaits its replacement."""
 
     async def call(self: object, *args: Any, **given: Any) -> Any:
         warn(f"Node.{old}", new)
@@ -59,7 +62,7 @@ def _awaited(old: str, new: str) -> Any:
 
 
 class _Internals(Protocol):
-    """What the old methods of a node need of `runtime.internals.Internals`."""
+    """The part of a node's internal interface that the deprecated methods use."""
 
     after_input: list[Callable[[], None]]
 
@@ -103,7 +106,7 @@ class _OldMethods:
         await self.change(ReleaseHold(by, kind="pause"))
 
     async def resolve(self, collection: str, key: str, verdict: str, by: str) -> int:
-        """Decide about parked records, and return their number."""
+        """Retry, skip or delete documents whose conversion has failed; return their number."""
         count: int = (await self.change(Resolve(collection, key, verdict, by))).count
         return count
 
@@ -112,11 +115,11 @@ class _OldMethods:
         self._internals.read_installed_with(read)
 
     def reached_at(self, address: str) -> None:
-        """Set the address that other nodes are shown."""
+        """Set the address of this node that other nodes and operators are shown."""
         self._internals.feed(DetailsChanged(address=address))
 
     def tell(self, event: Any, detail: str) -> None:
-        """Publish an event."""
+        """Add an event to the node's log and event stream."""
         self._internals.publish(Emit(event, detail, f"{event} {detail}"))
 
     def watch(self, watcher: Callable[[], None]) -> None:
@@ -141,7 +144,7 @@ else:
 
 
 class _SavesProgress(Protocol):
-    """What the old methods of a `StepContext` need to save the progress of their hook."""
+    """The methods by which the deprecated `StepContext` methods save a hook's progress."""
 
     async def save(self, **changes: Any) -> None: ...
 
@@ -154,13 +157,13 @@ class OldStepContext:
     _progress: _SavesProgress
 
     async def begun(self) -> None:
-        """Show that the step runs."""
+        """Record in the store that the hook has started, so that operators can see it."""
         await self._progress.save()
 
     async def finished(self) -> None:
-        """Save that the step has succeeded."""
+        """Record in the store that the hook has succeeded."""
         await self._progress.save(finished=True, failure="")
 
     async def failed(self, error: Exception) -> None:
-        """Show why the step has failed."""
+        """Record in the store why the hook has failed, so that operators can see it."""
         await self._progress.save_failure(error)

@@ -45,12 +45,15 @@ def file_bytes(path: str | Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:
 
 
 def file_text(path: str | Path) -> str:
-    """Read a text that a program has written in UTF-8; `texts` reads those of people."""
+    """Read a UTF-8 file that a program has written.
+
+    For files that people have written, use `texts.read_file` instead.
+    """
     return file_bytes(path).decode()
 
 
 def check_sizes(*paths: str) -> None:
-    """Raise `TooLargeError` for a file that a library would read without a limit.
+    """Raise `TooLargeError` if a file is too large to pass to a library that reads all of it.
 
     Empty paths are skipped, and so are pipes, which can be read only once.
     """

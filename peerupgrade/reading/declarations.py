@@ -36,16 +36,16 @@ def about(  # noqa: PLR0913 - each is one optional property of a declaration
     deprecated: str = "",
     level: int = 1,
 ) -> Meta:
-    """Describe a field.
+    """Build the annotation that documents a setting, and says how it may be given.
 
     Args:
-        group: heading under which the field is listed.
-        description: noun phrase.
-        default: meaning of an empty default.
-        empty: meaning of an empty value. Without one, an empty value counts as not given.
-        instead_of: name of the setting that it is an alternative to.
-        secret: not available as an option, which every user of the machine could see.
-        deprecated: what to give instead.
+        group: The heading under which the setting is listed.
+        description: A noun phrase that describes the setting.
+        default: What an empty default means.
+        empty: What an empty value means. Without this, an empty value counts as not given.
+        instead_of: The name of the setting to which this one is an alternative.
+        secret: Whether to offer no command-line option, which every user of the machine could see.
+        deprecated: What to give instead, if the setting is deprecated.
         level: The protocol level from which all members respect it; see `core/model/levels.py`.
     """
     if empty:
@@ -66,16 +66,16 @@ def about(  # noqa: PLR0913 - each is one optional property of a declaration
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """What is declared about a field.
+    """Everything that is declared about one setting, such as its type, default and description.
 
     Attributes:
-        kind: type with its bounds, for msgspec.
-        plain: type without bounds.
-        default: None if the field is required.
-        default_text: the default in words; "" if there is none.
-        empty: meaning of an empty value; "": it counts as not given.
-        hidden: the value may contain a secret and is never shown.
-        is_path: the value is a path, or has some.
+        kind: The type with its bounds, for msgspec.
+        plain: The type without bounds.
+        default: The default value; None if the setting is required.
+        default_text: The default in words; "" if there is none.
+        empty: What an empty value means. If this is "", an empty value counts as not given.
+        hidden: Whether the value may contain a secret, and is therefore never shown.
+        is_path: Whether the value is a path, or contains paths.
     """
 
     name: str
@@ -95,25 +95,28 @@ class Declaration:
 
     @property
     def is_table(self) -> bool:
-        """True for tables, which only a file can have: no option or variable."""
+        """True if the setting is a TOML table, which no option or environment variable can give."""
         return any(
             isinstance(kind, type) and issubclass(kind, Struct) for kind in get_args(self.plain)
         )
 
     def is_given(self, value: object) -> bool:
-        """Check that a source gives the field: scripts often pass on variables that are unset."""
+        """Return False for an empty value that should be treated as if it were not set.
+
+        Scripts often pass on variables that are unset.
+        """
         return bool(self.empty) or value not in ("", (), [], {})
 
     def deprecation(self, where: str) -> str:
-        """Return the warning for whoever gives the field; `where`: its name and source."""
+        """Return the warning for a deprecated setting. `where` gives its name and its source."""
         return f"{where} is deprecated: {self.deprecated}"
 
 
 def declarations(declared: type) -> Mapping[str, Declaration]:
-    """Read the declarations of a dataclass, in order."""
+    """Collect the declaration of each setting from the annotations of a dataclass, in order."""
     kinds = get_type_hints(declared, include_extras=True)
     plain = get_type_hints(declared)
-    found = {}
+    by_name = {}
     for field in fields(declared):
         description, extra = "", dict[str, Any]()
         for meta in kinds[field.name].__metadata__:
@@ -122,7 +125,7 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
         default: Any = None if field.default is MISSING else field.default
         if field.default_factory is not MISSING:
             default = field.default_factory()
-        found[field.name] = Declaration(
+        by_name[field.name] = Declaration(
             name=field.name,
             kind=kinds[field.name],
             plain=plain[field.name],
@@ -138,7 +141,7 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
             level=extra["level"],
             is_path=extra.get("path", False),
         )
-    return found
+    return by_name
 
 
 def _default_text(default: object) -> str:
@@ -148,39 +151,41 @@ def _default_text(default: object) -> str:
 
 
 def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
-    """Check every field of a dataclass, and warn about deprecated ones that are given.
+    """Validate every setting of a dataclass, and warn about deprecated ones that are given.
 
     Raises:
-        ConfigError: names the setting, its value and the allowed ones.
+        ConfigError: A value is not allowed. The message names the setting, its value and the
+            allowed values.
     """
-    for name, one in declared.items():
+    for name, declaration in declared.items():
         value = getattr(settings, name)
-        if value is one.default and value is not None:
+        if value is declaration.default and value is not None:
             continue  # most fields of most nodes
-        check(name, value, one.kind, hidden=one.hidden)
-        if one.deprecated and value != one.default:
-            warnings.warn(one.deprecation(name), DeprecationWarning, stacklevel=4)
+        check(name, value, declaration.kind, hidden=declaration.hidden)
+        if declaration.deprecated and value != declaration.default:
+            warnings.warn(declaration.deprecation(name), DeprecationWarning, stacklevel=4)
 
 
 def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: bool = True) -> Any:
-    """Convert a value to its declared type.
+    """Validate the value of a setting, and return it converted to its declared type.
 
     Args:
-        what: name of the setting and its source, for the message.
-        value: value as given.
-        kind: declared type with its bounds.
-        hidden: do not show the value.
-        strict: refuse numbers that are given as text.
+        what: The name of the setting and its source, for the error message.
+        value: The value as it was given.
+        kind: The declared type with its bounds.
+        hidden: Whether to keep the value out of the error message.
+        strict: Whether to refuse numbers that are given as text.
 
     Raises:
-        ConfigError: names the setting, its value and the allowed ones.
+        ConfigError: A value is not allowed. The message names the setting, its value and the
+            allowed values.
     """
     try:
-        found = msgspec.convert(value, kind, strict=strict)
-        if not isinstance(found, float) or isfinite(found):
-            return found
+        converted = msgspec.convert(value, kind, strict=strict)
+        if not isinstance(converted, float) or isfinite(converted):
+            return converted
     except msgspec.ValidationError as error:
-        if isinstance(value, list) and any(isinstance(one, dict) for one in value):
+        if isinstance(value, list) and any(isinstance(item, dict) for item in value):
             raise ConfigError(f"{what}: {error}", hint="correct this table") from None
     # Masked before it is cut, because half a URL could not be recognized.
     given = f"of the type {type(value).__name__}" if hidden else masked(repr(value))[:100]
@@ -197,14 +202,14 @@ def expected(kind: Any) -> str:
     """
     from msgspec import inspect
 
-    found: Any = inspect.type_info(kind)
+    info: Any = inspect.type_info(kind)
     schema: dict[str, Any] = {}
-    if isinstance(found, inspect.Metadata):
-        schema, found = found.extra_json_schema or {}, found.type
+    if isinstance(info, inspect.Metadata):
+        schema, info = info.extra_json_schema or {}, info.type
     if "examples" in schema:
         return str(schema["examples"][0])
     noun = schema.get("title")
-    match found:
+    match info:
         case inspect.LiteralType(values):
             return _either([str(value) for value in values])
         case inspect.EnumType(cls):
@@ -220,7 +225,7 @@ def expected(kind: Any) -> str:
         case inspect.DictType(_, value, _, most):
             return f"a table of {_at_most(most)}{noun or 'texts'}{_length(value)}"
         case _:
-            return f"text{_length(found)}"
+            return f"text{_length(info)}"
 
 
 def _either(words: Sequence[str]) -> str:

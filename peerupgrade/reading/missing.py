@@ -21,12 +21,13 @@ def check_none_missing(missing: Sequence[ConfigError]) -> None:
     """Raise one error for all settings that are missing, if there are any.
 
     Raises:
-        ConfigError: It is the given one if there is only one.
+        ConfigError: Settings are missing. If `missing` has only one error, that error itself is
+            raised.
     """
     if len(missing) == 1:
         raise missing[0]
     if missing:
-        parts = " ".join(f"({number}) {one}." for number, one in enumerate(missing, 1))
-        error = SeveralMissingError(f"{len(missing)} settings are missing or wrong. {parts}")
+        listing = " ".join(f"({number}) {problem}." for number, problem in enumerate(missing, 1))
+        error = SeveralMissingError(f"{len(missing)} settings are missing or wrong. {listing}")
         error.missing = missing
         raise error

@@ -47,31 +47,28 @@ _SHELL_VARIABLE = re.compile(r"\$[\w{]")
 
 
 def decode(data: bytes, errors: str = "strict") -> str:
-    """Decode a text, without its byte order mark and with plain line ends.
+    """Decode the bytes of a text file, dropping its byte order mark and normalising line ends.
 
     Args:
-        data: the text in UTF-8, or in the encoding that its mark names.
-        errors: as for `bytes.decode`.
+        data: The text in UTF-8, or in the encoding that its byte order mark names.
+        errors: How to handle invalid bytes, as for `bytes.decode`.
 
     Raises:
-        UnicodeDecodeError: it is not text.
+        UnicodeDecodeError: The data is not valid text.
     """
     encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
     text = data.decode(encoding, errors)
-    # Files that were joined have marks in the middle, and copies of web pages protected blanks.
+    # Concatenated files have byte order marks in the middle, and text that was copied from a web
+    # page has non-breaking spaces.
     text = text.replace("\ufeff", "").replace("\xa0", " ")
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def read_file(path: str | Path, what: str = "") -> str:
-    """Read a file that a person has written.
-
-    Args:
-        path: of the file.
-        what: the file is, for the message.
+    """Read a text file that a person has written. `what` names the file in error messages.
 
     Raises:
-        ConfigError: it cannot be read; the message names the file, the line and the cause.
+        ConfigError: The file cannot be read. The message names the file, the line and the cause.
     """
     if "\n" in str(path):
         what = what or "the settings"
@@ -105,12 +102,12 @@ def _remedy(path: str, error: OSError) -> str:
 
 @cache
 def warn_once(text: str) -> None:
-    """Log a warning about a text, however often that text is read."""
+    """Log a warning, unless this process has already logged the same text."""
     logging.getLogger("peerupgrade").warning(text)
 
 
 def _from_pipe(path: str, where: str) -> bytes:
-    """Read a pipe, such as the `<(command)` of a shell, once: later there is nothing in it.
+    """Read a pipe, such as a shell's `<(command)`, and cache the result for later reads.
 
     Opening it must not block, because an agent reads its settings while it runs.
     """
@@ -118,28 +115,28 @@ def _from_pipe(path: str, where: str) -> bytes:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
             has_writer = bool(select([pipe], [], [], _PIPE_S)[0])
             os.set_blocking(pipe.fileno(), True)
-            found = bounded.whole(pipe) if has_writer else b""
-        if not found:
+            data = bounded.whole(pipe) if has_writer else b""
+        if not data:
             raise ConfigError(
                 f"cannot read {where}: it is a pipe with nothing in it",
                 hint="start the program that writes to it; or give a file, which can be read again",
             )
-        _FROM_PIPES[path] = found
+        _FROM_PIPES[path] = data
     return _FROM_PIPES[path]
 
 
 def entries(text: str) -> Iterator[tuple[int, str]]:
-    """Yield the lines with their numbers, without comments and blank lines."""
+    """Yield the lines of a text with their numbers, without comments and blank lines."""
     for number, line in enumerate(text.split("\n"), 1):
-        if found := re.sub(r"(^|\s)#.*", "", line).strip():
-            yield number, found
+        if content := re.sub(r"(^|\s)#.*", "", line).strip():
+            yield number, content
 
 
 def read_value(path: str | Path, what: str) -> str:
     """Read a file that contains one value, such as a token.
 
     Raises:
-        ConfigError: it cannot be read, is empty, or has several lines.
+        ConfigError: The file cannot be read, is empty, or has several lines.
     """
     value = plain(read_file(path, what))
     if not value:
@@ -150,7 +147,7 @@ def read_value(path: str | Path, what: str) -> str:
 
 
 def variable(name: str) -> str:
-    """Return a variable of the environment; "" if there is none.
+    """Return an environment variable without surrounding spaces and quotes, or "" if it is unset.
 
     What looks like a comment is part of the value, with a warning: a token may contain " #", but
     the env files of containers and units also pass real comments on.
@@ -166,14 +163,15 @@ def variable(name: str) -> str:
 
 
 def whole_path(where: str, path: str) -> str:
-    """Return a path with the home directory in place of `~`, as a shell does on a command line.
+    """Expand a leading `~/` in a path to the home directory, as a shell does.
 
     Args:
-        where: names the path in the message.
-        path: as written. An existing file or directory of that very name is meant.
+        where: The name of the setting, for the error message.
+        path: The path as it was written. If a file or directory has exactly this name, it is not
+            expanded.
 
     Raises:
-        ConfigError: it has a variable, or this user has no home directory.
+        ConfigError: The path contains a shell variable, or this user has no home directory.
     """
     if os.path.lexists(path):
         return path
@@ -192,58 +190,67 @@ def whole_path(where: str, path: str) -> str:
 
 
 def plain(value: str) -> str:
-    """Return a value without the blanks and the quotes that its source has left around it."""
+    """Strip the spaces and quotes that an env file or the like has left around a value."""
     value = value.replace("\ufeff", "").strip()
     quote, inner = value[:1], value[1:-1]
     if len(value) < 2 or quote not in "\"'" or value[-1] != quote or quote in inner:
         return value
-    # A command needs them if its program has a blank in its path.
+    # A command needs its quotes if the path of its program contains a space.
     is_program = " " in inner and os.access(inner, os.X_OK) and not Path(inner).is_dir()
     return value if is_program else inner.strip()
 
 
 def items(text: str) -> list[str]:
-    """Split a list at blanks, and at the commas that many programs want there; or read its JSON.
+    """Split the text of a list setting at spaces and commas, or parse it as JSON.
 
     A comma also separates the hosts of a URL, and may be part of the value behind KEY=. What is in
     quotes stays together, with its quotes.
     """
     if _JSON.match(text):
         with suppress(ValueError, RecursionError):
-            found = json.loads(text)
-            return [f"{key}={found[key]}" if isinstance(found, dict) else str(key) for key in found]
-    found = _ITEM.finditer(text)
-    return [item for one in found for item in ([one[1]] if one[1] else split_at_commas(one[2]))]
+            data = json.loads(text)
+            return [f"{key}={data[key]}" if isinstance(data, dict) else str(key) for key in data]
+    matches = _ITEM.finditer(text)
+    return [
+        item
+        for match in matches
+        for item in ([match[1]] if match[1] else split_at_commas(match[2]))
+    ]
 
 
 def split_at_commas(word: str) -> list[str]:
-    """Split one word of a list."""
+    """Split a word at the commas that separate items, but not at those inside of URLs or values."""
     if "://" in word:
-        found = re.split(r",(?=[\w+]+://)", word)
+        pieces = re.split(r",(?=[\w+]+://)", word)
     elif "=" in word:
-        found = _split_pairs(word)
+        pieces = _split_pairs(word)
     else:
-        found = word.split(",")
-    return [item for item in found if item]
+        pieces = word.split(",")
+    return [item for item in pieces if item]
 
 
 def _split_pairs(word: str) -> list[str]:
-    """Split `a=1,b=2`. A value that is a pair itself, as in `dn=CN=a,OU=b`, keeps those after it.
+    """Split a word such as `a=1,b=2` into its KEY=VALUE pairs.
+
+    A value that is a pair itself, as in `dn=CN=a,OU=b`, keeps the pairs that follow it.
 
     The label `upgrade` is never part of such a value, because it decides the order of a rollout.
     """
     first, *rest = _NEXT_PAIR.split(word)
-    found = [first]
+    pairs = [first]
     for separator, pair in zip(rest[::2], rest[1::2], strict=True):
-        if _NESTED_PAIR.match(found[-1]) and not pair.startswith("upgrade="):
-            found[-1] += separator + pair
+        if _NESTED_PAIR.match(pairs[-1]) and not pair.startswith("upgrade="):
+            pairs[-1] += separator + pair
         else:
-            found.append(pair)
-    return found
+            pairs.append(pair)
+    return pairs
 
 
 def option_items(word: str) -> list[str]:
-    """Split the value of an option that is a list; in `KEY="a,b=c"`, the quotes prevent that."""
+    """Split the value of a command-line option that takes a list into its items.
+
+    Quotes prevent the split, as in `KEY="a,b=c"`.
+    """
     key, _, value = word.partition("=")
     if _QUOTED.fullmatch(value) and _NEXT_PAIR.search(value):
         return [f"{key}={value[1:-1]}"]
@@ -251,7 +258,10 @@ def option_items(word: str) -> list[str]:
 
 
 def readings(where: str, words: Iterable[str]) -> Iterator[str]:
-    """Say how words were read that could be one KEY=VALUE or several; values may be secret."""
+    """Yield a warning for each word that could be one KEY=VALUE pair or several.
+
+    The warning says how the word was read. It names only keys, because values may be secret.
+    """
     for word in words:
         if _NEXT_PAIR.search(_QUOTED.sub("", word).partition("=")[2]):
             keys = [item.partition("=")[0] for item in option_items(word)]
@@ -264,5 +274,5 @@ def readings(where: str, words: Iterable[str]) -> Iterator[str]:
 
 
 def unquoted_words(text: str) -> list[str]:
-    """Return the words of a variable, without the parts that are in quotes."""
+    """Split a text into words, leaving out everything that is in quotes."""
     return _QUOTED.sub("", text).split()

@@ -38,21 +38,22 @@ def read_toml(
     in_tables: Collection[str] = (),
     harmless: Collection[str] = (),
 ) -> dict[str, Any]:
-    """Read a TOML file.
+    """Read a TOML file of settings, and refuse keys that are unknown or under the wrong header.
 
     Args:
-        path: path of the file.
-        known: allowed keys.
-        in_tables: those of them that a table may have, too.
-        harmless: those that a table may use as its own keys, such as a label named `zone`. Unless
-            the key also stands above the tables, it may be misplaced, so it gets a warning.
+        path: The file to read.
+        known: The keys that are allowed at the top level.
+        in_tables: The known keys that may also appear in a table.
+        harmless: The known keys that a table may use for its own purposes, such as a label named
+            `zone`. Unless the key also stands above the tables, it may be misplaced, so it gets a
+            warning.
 
     Raises:
-        ConfigError: the file cannot be read, is not TOML, or has an unknown or a misplaced key.
+        ConfigError: The file cannot be read, is not TOML, or has an unknown or a misplaced key.
     """
     text = read_file(path)
-    found = _parse(path, text)
-    for key, value in found.items():
+    contents = _parse(path, text)
+    for key, value in contents.items():
         if key not in known:
             close = get_close_matches(key, known, n=1)
             hint = f"did you mean {close[0]!r}?" if close else f"known keys: {', '.join(known)}"
@@ -60,7 +61,7 @@ def read_toml(
                 hint = f"remove the line [{key}], because these keys stand above all tables"
             raise ConfigError(f"{path} has the unknown key {key!r}", hint=hint)
     headers = {re.sub(r"[\s\"']", "", line) for line in _HEADER.findall(text)}
-    for header, table in _tables(found):
+    for header, table in _tables(contents):
         if header not in headers:
             continue  # a table on one line ends there, so its keys are meant
         for key in (key for key in table if key in known and key not in in_tables):
@@ -68,19 +69,19 @@ def read_toml(
             hint = (
                 f"put it above the tables; or write {header} = {{...}} on one line if it is meant"
             )
-            if key not in harmless or not (key in found or isinstance(table[key], str)):
+            if key not in harmless or not (key in contents or isinstance(table[key], str)):
                 raise ConfigError(f"{where}, so it would belong to that table", hint=hint)
-            if key not in found:
+            if key not in contents:
                 warn_once(
                     f"{where}, so it is read as a key of that table, not as a setting: {hint}"
                 )
-    return found
+    return contents
 
 
 def _parse(path: Path, text: str) -> dict[str, Any]:
     try:
-        if not _DEEP_KEY.search(text) and _is_shallow(found := tomllib.loads(text)):
-            return found
+        if not _DEEP_KEY.search(text) and _is_shallow(contents := tomllib.loads(text)):
+            return contents
     except RecursionError:
         pass
     except ValueError as error:
@@ -97,12 +98,12 @@ def _is_shallow(value: object, depth: int = 0) -> bool:
     if not isinstance(value, dict | list):
         return True
     inner = value.values() if isinstance(value, dict) else value
-    return depth < _DEPTH_MAX and all(_is_shallow(one, depth + 1) for one in inner)
+    return depth < _DEPTH_MAX and all(_is_shallow(item, depth + 1) for item in inner)
 
 
-def _tables(found: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the tables of a file with their headers."""
-    for name, value in found.items():
+def _tables(contents: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield every table of a parsed TOML file, with its dotted name."""
+    for name, value in contents.items():
         for table in value if isinstance(value, list) else [value]:
             if isinstance(table, dict):
                 yield name, table

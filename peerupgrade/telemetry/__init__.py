@@ -1,1 +1,1 @@
-"""What a node records about itself: the measurements behind its metrics, and its traces."""
+"""The metrics and traces that a node records about itself."""

@@ -1,4 +1,4 @@
-"""What a node counts and times about itself, for its metrics."""
+"""The counters and duration histograms behind a node's metrics."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 3
 
 @dataclass(slots=True)
 class Durations:
-    """A histogram of durations; `total_s`: their sum."""
+    """A histogram of durations. `total_s` is their sum."""
 
     total_s: float = 0.0
     _counts: list[int] = field(default_factory=lambda: [0] * (len(BOUNDS_S) + 1))
@@ -25,22 +25,22 @@ class Durations:
         self._counts[bisect_left(BOUNDS_S, took_s)] += 1
 
     def buckets(self) -> Iterator[tuple[str, int]]:
-        """Yield each bound as text, and how many durations did not exceed it."""
+        """Yield each bucket's upper bound as text, and how many durations did not exceed it."""
         bounds = (*(f"{bound:g}" for bound in BOUNDS_S), "+Inf")
         yield from zip(bounds, accumulate(self._counts), strict=True)
 
 
 @dataclass(slots=True)
 class Measurements:
-    """Everything that one node has measured since it was made.
+    """The durations and counts that one node has collected for its metrics.
 
     Attributes:
-        store: requests to the store, by kind.
-        lock: requests to the lock servers, by number; 0 is the store.
-        persist: saves of the node's own state.
-        callbacks: changes of the operating version, with all callbacks of the program.
-        steps: steps of upgrades of this node, by name.
-        converted: records that this node has converted, by collection.
+        store: The durations of requests to the store, by kind.
+        lock: The durations of requests to the lock servers, by number; 0 is the store.
+        persist: The durations of saves of the node's own state.
+        callbacks: How long the program's callbacks took for each change of the version.
+        steps: The durations of the steps of this node's upgrades, by name.
+        converted: The number of documents that this node has converted, by collection.
     """
 
     store: dict[str, Durations] = field(default_factory=lambda: defaultdict(Durations))

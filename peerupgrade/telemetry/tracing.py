@@ -1,6 +1,7 @@
-"""Spans for OpenTelemetry.
+"""Records spans for OpenTelemetry, if the process uses it.
 
-Nothing here imports it. If the process does not record spans, all functions do nothing.
+This module never loads OpenTelemetry by itself. If the process does not record spans, all functions
+do nothing.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ _NOTHING = nullcontext()
 
 
 def span(name: str, *, trace: str = "", **attributes: str | int) -> AbstractContextManager[None]:
-    """Record how long something takes, and whether it fails.
+    """Return a context manager that records an OpenTelemetry span, if tracing is set up.
 
     Args:
-        name: what is done.
-        trace: spans with the same text are in one trace, also on other nodes and after a restart.
-            Default: the trace of the caller.
-        attributes: details, whose names get the prefix `peerupgrade.`.
+        name: The name of the span.
+        trace: A text from which the trace id is derived, so that spans with the same text are in
+            one trace, also on other nodes and after a restart. The default is the caller's trace.
+        attributes: The span's attributes, whose names get the prefix `peerupgrade.`.
     """
     api = _api()
     return _NOTHING if api is None else _recorded(api, name, trace, attributes)
@@ -47,7 +48,7 @@ def _recorded(api: Any, name: str, trace: str, attributes: dict[str, str | int])
 
 
 def past_span(name: str, began_ms: int, took_ms: float, **attributes: str | int) -> None:
-    """Record something that has ended; `began_ms`: unix time."""
+    """Record an OpenTelemetry span for work that has already ended. `began_ms` is Unix time."""
     api = _api()
     if api is not None:
         began_ns = began_ms * 1_000_000
@@ -57,7 +58,7 @@ def past_span(name: str, began_ms: int, took_ms: float, **attributes: str | int)
 
 
 def trace_variables() -> dict[str, str]:
-    """Return environment variables by which a program continues the current trace."""
+    """Return the environment variables by which a child process continues the current trace."""
     if _api() is None:
         return {}
     from opentelemetry.propagate import inject
@@ -68,7 +69,10 @@ def trace_variables() -> dict[str, str]:
 
 
 def _api() -> Any:
-    """Return the API; None while nothing records spans, although a library may have imported it."""
+    """Return OpenTelemetry's tracing module, or None unless a tracer provider is set up.
+
+    A library may have imported the module although nothing records spans.
+    """
     api = sys.modules.get("opentelemetry.trace")
     if api is None or isinstance(api.get_tracer_provider(), api.ProxyTracerProvider):
         return None
@@ -80,7 +84,7 @@ def _named(attributes: dict[str, str | int]) -> dict[str, str | int]:
 
 
 def _context(api: Any, trace: str) -> Any:
-    """Return a context whose trace is derived from a text."""
+    """Return an OpenTelemetry context whose trace id is a hash of the text `trace`."""
     digest = sha256(trace.encode()).digest()
     parent = api.SpanContext(
         trace_id=int.from_bytes(digest[:16]),

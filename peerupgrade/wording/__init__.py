@@ -1,1 +1,1 @@
-"""Helps to put things into words: enums that describe themselves, and texts without secrets."""
+"""Helpers for messages: enums with descriptions, sentence building, and masking of secrets."""

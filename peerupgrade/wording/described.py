@@ -7,12 +7,12 @@ from typing import Self
 
 
 class Described(StrEnum):
-    """Texts, each with its meaning as one sentence: `NAME = "value", "Meaning."`."""
+    """A string enum whose members each carry a description: `NAME = "value", "Meaning."`."""
 
     meaning: str
 
     def __new__(cls, value: str, meaning: str) -> Self:
-        """Create a member. It compares equal to its value."""
+        """Create an enum member that compares equal to its value and carries its meaning."""
         member = str.__new__(cls, value)
         member._value_ = value
         member.meaning = meaning

@@ -1,4 +1,4 @@
-"""Masks secrets in foreign text before it is stored or logged.
+"""Masks passwords and tokens in text from other programs before it is stored or logged.
 
 Output of commands, exceptions and answers to probes end up in the store, in `why`, in HTTP
 responses and in logs. Secrets from the settings are known; others are recognized by their context.
@@ -48,7 +48,7 @@ _configured: set[str] = set()
 
 
 def keep_secret(*secrets: str) -> None:
-    """Mask these secrets from now on, also in the form that they have in a URL."""
+    """Make `masked` hide these secrets from now on, also in their URL-encoded form."""
     for secret in filter(None, secrets):
         _configured.update((secret, quote(secret, safe="")))
 

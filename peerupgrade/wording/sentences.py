@@ -9,14 +9,17 @@ def counted(number: int, noun: str) -> str:
 
 
 def with_detail(text: str, detail: str) -> str:
-    """Append a reason or a hint, if there is one: after a colon, unless either part has one."""
+    """Append a reason or a hint to a message, if there is one.
+
+    The separator is a colon, or a semicolon if either part already contains a colon.
+    """
     if not detail:
         return text
     return f"{text}{';' if ': ' in text or ': ' in detail else ':'} {detail}"
 
 
 def explained(statement: str, reason: str) -> str:
-    """Return a sentence of the log, with a reason in words that may come from a program.
+    """Join a statement and an optional reason, which may come from a program, into a log line.
 
     A reason gets no full stop, because it may end with a command or a path that people copy.
     """
