@@ -1,4 +1,4 @@
-"""Nodes inside of frameworks: web servers, job queues and databases.
+"""Integrates nodes with frameworks: web servers, job queues and database migrations.
 
 Each module needs its framework only, and nothing else imports these modules.
 """

@@ -1,4 +1,4 @@
-"""Servers made with aiohttp.
+"""Runs a node inside an aiohttp server.
 
 app = web.Application()
 add_node(app, node)
@@ -22,16 +22,17 @@ _POLL_S = 0.01
 
 
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
-    """Run a node as long as an application, and guard each of its requests.
+    """Run a node together with an aiohttp application, and keep each request at one version.
 
     A request gets the status 503 while the node may not operate. WebSockets are not guarded: use
     `node.guard()` for each of their messages. Handlers find the node as `request.app[NODE]`.
 
     Args:
-        app: an application that has not started; middlewares that it has already stay outside.
-        node: a node that is not running; it starts before the application and stops after it.
-        unguarded: paths of other requests that last long or must always work, without the prefix of
-            an outer application.
+        app: An application that has not started. The middlewares that it already has run outside of
+            the guard.
+        node: A node that is not running. It starts before the application and stops after it.
+        unguarded: The paths of other requests that last long or must always work, without the
+            prefix of an outer application.
     """
     internals = internals_of(node)
     prefixes: list[str] = []  # known once the application runs
@@ -79,7 +80,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 async def _guarded(
     node: Node, name: str, request: web.Request, handler: Handler
 ) -> web.StreamResponse:
-    """Handle a request while the node is not steady, so that it may have to wait or fail."""
+    """Handle a request while the node is not operating normally: it may wait, or get a 503."""
     async with AsyncExitStack() as stack:
         try:
             await stack.enter_async_context(node.guard(name))
@@ -89,7 +90,7 @@ async def _guarded(
 
 
 def _prefix(request: web.Request, app: web.Application) -> str:
-    """Return the prefix under which an application is part of another one; "" if it is not."""
+    """Return the path prefix under which a sub-application is mounted, or "" if it is not one."""
     for outer in request.match_info.apps:
         for resource in outer.router.resources():
             info = resource.get_info()

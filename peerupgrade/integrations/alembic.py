@@ -1,4 +1,4 @@
-"""SQL databases that change with the releases: expand and contract, with Alembic.
+"""Changes an SQL schema during an upgrade with Alembic, by the expand and contract pattern.
 
     schema = Schema(node, "postgresql+psycopg://...", "migrations")
 
@@ -12,9 +12,10 @@ Expansions and backfills are `before` migrations: they run before the acting ver
 all programs still use the old columns. Contractions are the last migrations: they run after every
 member has settled, when nothing uses the old columns any longer. The data version rises after them.
 
-Each transaction begins by writing the epoch of the master to a row of `peerupgrade_fence`. The row
-refuses a lower epoch, and its lock makes two masters wait for each other. So a master that was
-replaced can no longer change anything.
+The master's epoch, a number that grows with each new master, serves as a fencing token. Each
+transaction begins by writing it to a row of `peerupgrade_fence`. The row refuses a lower epoch, and
+its lock makes two masters wait for each other. So a master that was replaced can no longer change
+anything.
 """
 
 from __future__ import annotations
@@ -77,16 +78,16 @@ _EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
 
 
 class Schema:
-    """Runs the labelled revisions of a directory as migrations of the upgrade.
+    """Runs Alembic revisions that name a release and a phase as part of the cluster's upgrade.
 
     Create it before the node starts. `alembic upgrade head` prepares a new database, and leaves the
     contractions of an existing one to the cluster: see `alembic_commands`.
 
     Args:
-        node: a node that has not started.
+        node: A node that has not started.
         url: The database's URL for SQLAlchemy, with a driver that is not asynchronous.
         directory: Alembic's directory, which contains `versions`. Its `env.py` is not used.
-        configure: options for Alembic's `MigrationContext`, such as `version_table_schema`.
+        configure: Options for Alembic's `MigrationContext`, such as `version_table_schema`.
         name: The name of the database, if the node has several. Revisions get it as `engine_name`
             if they take that argument, as those of Alembic's template `multidb` do.
 
@@ -94,7 +95,7 @@ class Schema:
         latency: How long the application's own statements take; see `observe`.
 
     Raises:
-        ConfigError: a revision has a wrong label, an expansion follows a contraction, or the driver
+        ConfigError: A revision has a wrong label, an expansion follows a contraction, or the driver
             is asynchronous.
     """
 
@@ -130,15 +131,15 @@ class Schema:
         node.on_acting(self._check_contractions)
 
     def _labelled(self) -> dict[tuple[str, str], list[str]]:
-        """Return the revisions of each release and phase, oldest first."""
-        found: dict[tuple[str, str], list[str]] = {}
+        """Return the ids of the Alembic revisions for each release and phase, oldest first."""
+        revisions: dict[tuple[str, str], list[str]] = {}
         for script in reversed(list(self._scripts.walk_revisions())):
             release, phase = label(script)
             if phase == EXPAND:
                 self._check_expansion(script)
             if phase:
-                found.setdefault((release, phase), []).append(script.revision)
-        return found
+                revisions.setdefault((release, phase), []).append(script.revision)
+        return revisions
 
     def _check_expansion(self, script: Script) -> None:
         for earlier in self._with_ancestors(script.revision):
@@ -153,15 +154,15 @@ class Schema:
         return self._scripts.iterate_revisions(revisions, "base", inclusive=True)
 
     def _check_contractions(self, acting: str, _previous: str | None) -> None:
-        """Find contractions that were run by hand, before the cluster acts at their release."""
+        """Start a check for revisions that were run by hand and removed old columns too early."""
         self._checking = asyncio.create_task(self._report_early(acting))  # the node does not wait
 
     async def _report_early(self, acting: str) -> None:
         with suppress(SQLAlchemyError, RevisionError):  # a later release has expanded the database
             early = await asyncio.to_thread(self._early, acting)
-            found = _EARLY.setdefault(self._node, {})
-            found[self._name] = early
-            self._node.operations.driver.feed(ContractedEarly(max(found.values())))
+            by_database = _EARLY.setdefault(self._node, {})
+            by_database[self._name] = early
+            self._node.operations.driver.feed(ContractedEarly(max(by_database.values())))
 
     def _early(self, acting: str) -> str:
         parse = self._node.scheme.parse
@@ -185,15 +186,19 @@ class Schema:
                 await context.save(revision, done=number, total=len(revisions))
 
     def _apply(self, revision: str, epoch: int) -> None:
-        """Apply a revision and those that it needs, each in a transaction."""
+        """Apply an Alembic revision and its missing ancestors, each in a transaction of its own."""
         with self._engine.connect() as connection:
             enter = partial(self._enter, connection, epoch)
 
-            due = {one for one, phase in phases(connection).items() if phase == DUE}
+            due = {name for name, phase in phases(connection).items() if phase == DUE}
             connection.rollback()  # Alembic begins a transaction for each revision
 
             def pending(heads: tuple[str, ...], _: MigrationContext) -> Iterable[RevisionStep]:
-                applied = {one.revision for one in self._with_ancestors(heads)} if heads else set()
+                applied = (
+                    {ancestor.revision for ancestor in self._with_ancestors(heads)}
+                    if heads
+                    else set()
+                )
                 known = self._scripts.revision_map
                 for script in reversed(list(self._with_ancestors(revision))):
                     if script.revision in due:  # a command has only marked it as applied
@@ -224,7 +229,7 @@ class Schema:
     # --- backfill ---------------------------------------------------------------------------------
 
     def backfill(self, version: str, *, name: str = "") -> Callable[[Backfill], Backfill]:
-        """Decorator: fill new columns and tables, after the expansion for `version`.
+        """Decorator: fill new columns and tables in batches, after they are added for `version`.
 
             @schema.backfill("2.0")
             def fill(connection, after, limit): ...
@@ -235,8 +240,8 @@ class Schema:
         batches it pauses, longer if the application's statements become slower: see `observe`.
 
         Args:
-            version: release that needs the data.
-            name: name under which progress is stored. Default: the name of the function.
+            version: The release that needs the data.
+            name: The name under which progress is stored. The default is the name of the function.
         """
 
         def register(fill: Backfill) -> Backfill:
@@ -301,10 +306,10 @@ class Schema:
                 connection.execute(_FENCE.insert().values(cluster=cluster, epoch=0))
 
     def _enter(self, connection: Connection, epoch: int) -> None:
-        """Keep a replaced master from changing anything in this transaction.
+        """Write the master's epoch as a fencing token, so that a replaced master changes nothing.
 
         Raises:
-            RefusedError: this master was replaced.
+            RefusedError: This master was replaced.
         """
         for limit in _LIMITS.get(connection.dialect.name, ()):
             connection.execute(sa.text(limit))

@@ -1,4 +1,4 @@
-"""What `alembic upgrade` does in a project whose revisions have a release and a phase.
+"""Adapts `alembic upgrade` to projects whose revisions name a release and a phase.
 
 Alembic loads this module as a plugin. Containers run `alembic upgrade head` when they start, while
 others still have the earlier release. So the command then
@@ -62,7 +62,10 @@ _REPLACED = {
 
 
 class _IterableModule(ModuleType):
-    """Alembic 1.18.0 to 1.20.0 iterate over a plugin, and later releases want a module."""
+    """A module that is also iterable, so that every Alembic release accepts it as a plugin.
+
+    Alembic 1.18.0 to 1.20.0 iterate over a plugin, and later releases want a module.
+    """
 
     def __iter__(self) -> Iterator[ModuleType]:
         yield self
@@ -72,7 +75,9 @@ sys.modules[__name__].__class__ = _IterableModule
 
 
 def setup(plugin: Plugin | None = None) -> None:
-    """Let Alembic notice revisions of peerupgrade. From 1.18 on, it calls this when it is imported.
+    """Install peerupgrade's handling of revisions in Alembic.
+
+    From release 1.18 on, Alembic calls this function when it is imported.
 
     With an older Alembic, `env.py` calls it. A second call changes nothing.
     """
@@ -87,7 +92,10 @@ def setup(plugin: Plugin | None = None) -> None:
 
 @cache
 def _wrap_with_first_directory() -> None:
-    """Wait for the first project: Alembic loads plugins before `MigrationContext` exists."""
+    """Postpone the patch of Alembic until the first project directory is opened.
+
+    Alembic loads its plugins before `MigrationContext` exists.
+    """
     from alembic.script import ScriptDirectory
 
     create = ScriptDirectory.__init__
@@ -117,7 +125,7 @@ def _wrap_run_migrations() -> None:
 
 
 def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
-    """Change a command as far as its project asks for it, until the stack is closed."""
+    """Patch the running Alembic command as far as its project needs, until `stack` is closed."""
     scripts, is_ours = None, False
     # Whatever fails here must not stop a project. Alembic reports broken revisions by itself.
     with suppress(Exception):
@@ -152,7 +160,11 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
 
 
 def _may_migrate(context: MigrationContext) -> bool:
-    """True for upgrade, downgrade and stamp, and for commands of other tools, except `Schema`."""
+    """Return True if the running Alembic command may change the database's revision.
+
+    That is so for upgrade, downgrade and stamp, and for the commands of other tools. Runs of our
+    own `Schema` do not count.
+    """
     if "destination_rev" in context.opts:
         return True
     is_builtin = getattr(context.opts["fn"], "__module__", "") == "alembic.command"
@@ -160,7 +172,10 @@ def _may_migrate(context: MigrationContext) -> bool:
 
 
 def _require_known_alembic() -> None:
-    """Refuse an Alembic that would run the contractions at once."""
+    """Refuse an Alembic release whose private methods differ from those that we replace.
+
+    Such a release would remove old columns at once, while older programs still use them.
+    """
     from alembic.util import CommandError
 
     from peerupgrade.integrations.tested_versions import parameters, require
@@ -199,10 +214,11 @@ def _no_steps_if_ahead(
     *args: Any,
     **options: Any,
 ) -> list[RevisionStep]:
-    """Accept a database that a later release has expanded, which this release does not notice.
+    """Let `alembic upgrade` do nothing, instead of failing, if a later release added to the schema.
 
-    The release before the first expansion has no revision of ours, so this applies to all projects.
-    It reads the database only after Alembic has refused a revision that it found there.
+    Such additions do not disturb this release. The release before the first expansion has no
+    revision of ours, so this applies to all projects. The function reads the database only after
+    Alembic has refused a revision that it found there.
     """
     from alembic.util import CommandError
 
@@ -214,8 +230,8 @@ def _no_steps_if_ahead(
             _, heads = args
             unknown = sorted(set(heads) - known)
             connection = _connection(context)
-            found = phases(connection) if unknown and connection is not None else {}
-            if unknown and all(found.get(one) in (EXPAND, DUE) for one in unknown):
+            stored = phases(connection) if unknown and connection is not None else {}
+            if unknown and all(stored.get(head) in (EXPAND, DUE) for head in unknown):
                 names = ", ".join(unknown)
                 log.info("A later release has expanded the database (%s): nothing to do", names)
                 return []
@@ -255,12 +271,12 @@ def _stamp_steps(
     heads: Any,
 ) -> list[StampStep]:
     wanted = (revision,) if isinstance(revision, str) else revision
-    return usual(tuple(_all_heads(scripts, one) for one in wanted), heads)
+    return usual(tuple(_all_heads(scripts, target) for target in wanted), heads)
 
 
 @cache
 def _protect_own_tables() -> None:
-    """Do not let a generated revision drop our tables, which the models of a project lack.
+    """Keep `--autogenerate` from dropping peerupgrade's tables, which a project's models lack.
 
     A comparator of a plugin would add a line to the output of every project.
     """
@@ -270,9 +286,11 @@ def _protect_own_tables() -> None:
 
     def keep(_context: Any, changes: UpgradeOps, _schemas: Any) -> Any:
         changes.ops[:] = [
-            one
-            for one in changes.ops
-            if not (isinstance(one, DropTableOp) and one.table_name in (_TABLE.name, FENCE_TABLE))
+            change
+            for change in changes.ops
+            if not (
+                isinstance(change, DropTableOp) and change.table_name in (_TABLE.name, FENCE_TABLE)
+            )
         ]
 
     # Before 1.18, comparators have no priority and run in the order in which they were added.
@@ -286,7 +304,10 @@ def _protect_own_tables() -> None:
 
 
 def _texts(script: Script) -> tuple[str, str]:
-    """Return `release` and `phase` if they are strings, and not a table of that name, say."""
+    """Return a revision's variables `release` and `phase`, with "" for any that is no string.
+
+    A revision may use these names for something else, such as a table.
+    """
     release, phase = (getattr(script.module, name, "") for name in ("release", "phase"))
     return release if isinstance(release, str) else "", phase if isinstance(phase, str) else ""
 
@@ -297,13 +318,13 @@ def _is_labelled(script: Script) -> bool:
 
 
 def label(script: Script) -> tuple[str, str]:
-    """Return the release and the phase of a revision; "" if it belongs to no upgrade.
+    """Return the release and the phase that an Alembic revision declares, or two empty strings.
 
-    Only for projects that use peerupgrade, where half a label is a mistake that would let a
-    contraction run at once.
+    Call this only in projects that use peerupgrade, where half a label is a mistake that would let
+    a contraction run at once.
 
     Raises:
-        ConfigError: it has only one of them, or an unknown phase.
+        ConfigError: The revision has only one of the two, or an unknown phase.
     """
     release, phase = _texts(script)
     if _is_labelled(script):
@@ -318,7 +339,10 @@ def label(script: Script) -> tuple[str, str]:
 
 
 def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..., None]:
-    """Let the function of a revision record its phase; None: it is a contraction that is due."""
+    """Wrap a revision's `upgrade` function so that it also records its phase in the database.
+
+    Pass None for a contraction that is left to the cluster. It is then only recorded as due.
+    """
     release, phase = label(script)
     if not phase:
         assert upgrade is not None
@@ -344,7 +368,10 @@ def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..
 
 
 def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Callable[..., None]:
-    """Let the function that reverts a revision forget its phase; one that is due has not run."""
+    """Wrap a revision's `downgrade` function so that it also deletes the recorded phase.
+
+    A contraction that is still due has never run, so its `downgrade` is skipped.
+    """
 
     @wraps(downgrade)
     def run(**options: Any) -> None:
@@ -356,7 +383,10 @@ def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Ca
 
 
 def _forget(script: Script) -> None:
-    """Delete the phase of a revision. Values are inline, because `--sql` prints no parameters."""
+    """Delete a revision's row from the table `peerupgrade_revisions`.
+
+    The values are inline, because `--sql` prints no parameters.
+    """
     from alembic import op
 
     op.execute(CreateTable(_TABLE, if_not_exists=True))
@@ -364,19 +394,22 @@ def _forget(script: Script) -> None:
 
 
 def phases(connection: Connection) -> dict[str, str]:
-    """Return the phase of each revision that was recorded in a database."""
+    """Return the phase (expand, contract or due) that a database records for each revision."""
     if not inspect(connection).has_table(_TABLE.name):
         return {}
     return {row.revision: row.phase for row in connection.execute(select(_TABLE))}
 
 
 def _connection(context: MigrationContext) -> Connection | None:
-    """Return the connection of a command; None if it only prints SQL, and has a mock instead."""
+    """Return an Alembic command's database connection, or None if the command only prints SQL."""
     return None if context.as_sql else context.connection
 
 
 def _all_heads(scripts: ScriptDirectory, wanted: str) -> str:
-    """Return `heads` for `head`, also of a branch, if contractions are heads of their own."""
+    """Translate the Alembic target `head` to `heads` if the project has contracting revisions.
+
+    Each contraction is a head of its own. A target such as `branch@head` is translated, too.
+    """
     branch, at, name = wanted.rpartition("@")
     has_more = name == "head" and any(
         label(script)[1] == CONTRACT for script in scripts.walk_revisions()

@@ -38,7 +38,7 @@ _HOLDERS: WeakSet[Connection] = WeakSet()
 
 @contextmanager
 def exclusive(connection: Connection) -> Iterator[None]:
-    """Wait until no other command changes the database, and keep the others waiting."""
+    """Hold a PostgreSQL advisory lock, so that only one Alembic command changes the database."""
     with ExitStack() as stack:
         if connection not in _HOLDERS:  # otherwise it could wait for itself
             _wait_until_next(connection, stack)
@@ -54,7 +54,10 @@ def exclusive(connection: Connection) -> Iterator[None]:
 
 
 def _wait_until_next(connection: Connection, stack: ExitStack) -> None:
-    """Return when the lock is free. No other command takes it until the stack is closed."""
+    """Wait on a second connection until the database's lock for Alembic commands is free.
+
+    No other command takes the lock until `stack` is closed.
+    """
     pool = connection.engine.pool.recreate()  # the application's pool may have only one connection
     stack.callback(pool.dispose)
     try:

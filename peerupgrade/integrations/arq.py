@@ -1,4 +1,4 @@
-"""Job queues made with arq.
+"""Runs a node inside the workers of an arq job queue.
 
 jobs = NodeJobs(node, Backlog(node))
 
@@ -45,17 +45,18 @@ _Settings = TypeVar("_Settings", bound=type)
 
 
 class NodeJobs:
-    """Runs a node in each worker, guards each job, and sends along the version it was made under.
+    """Runs a node in each arq worker, guards each job, and labels jobs with the sender's version.
 
     A job finds that version in its context, as `ctx["peerupgrade-version"]`. Outside of workers,
     the application itself runs the node.
 
     Args:
-        node: a node that is not running.
-        backlog: records the jobs, so that old ones can be waited for. Default: none.
+        node: A node that is not running.
+        backlog: Records the open jobs, so that an upgrade can wait for the old ones. By default
+            they are not recorded.
 
     Raises:
-        ConfigError: this release of arq has changed something that is used here.
+        ConfigError: This release of arq has changed something that is used here.
     """
 
     def __init__(self, node: Node, backlog: Backlog | None = None) -> None:
@@ -67,11 +68,13 @@ class NodeJobs:
     async def enqueue(
         self, redis: ArqRedis, function: str, *args: Any, **options: Any
     ) -> Job | None:
-        """Send a job, like `redis.enqueue_job`. Only workers that `worker` has set up accept it.
+        """Enqueue a job like `redis.enqueue_job`, labelled with the version this node behaves as.
+
+        Only workers that were set up with `worker` accept the job.
 
         Raises:
-            SuspendedError: the node may not operate now.
-            StaleVersionError, UnavailableError: the backlog cannot record the job.
+            SuspendedError: The node may not operate now.
+            StaleVersionError, UnavailableError: The backlog cannot record the job.
         """
         job_id = options["_job_id"] = options.get("_job_id") or uuid4().hex
         async with self._node.guard() as version:  # until arq has the job: see `Backlog.forget`
@@ -83,12 +86,16 @@ class NodeJobs:
             try:
                 job = await redis.enqueue_job(function, *args, **options)
             finally:
-                if job is None and self._backlog is not None:  # one with the same id waits already
+                # A job with this id is already queued.
+                if job is None and self._backlog is not None:
                     await self._backlog.remove(headers)
         return job
 
     def worker(self, settings: _Settings) -> _Settings:
-        """Let the workers of a settings class run the node. Its own functions are called, too."""
+        """Decorator: make the workers of an arq settings class run the node and guard their jobs.
+
+        The class's own hooks, such as `on_startup`, are still called.
+        """
         own = vars(settings)
         for name in ("functions", "cron_jobs"):
             setattr(settings, name, self.guarded(own.get(name) or ()))
@@ -105,7 +112,10 @@ class NodeJobs:
         return settings
 
     def guarded(self, functions: Iterable[Any]) -> list[Any]:
-        """Guard functions or cron jobs that a worker gets as arguments, not from its settings."""
+        """Wrap job functions or cron jobs so that each run keeps one version from start to end.
+
+        Use this for those that a worker gets as arguments, instead of from its settings class.
+        """
         jobs: list[Any] = [job if isinstance(job, CronJob) else func(job) for job in functions]
         return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
 
@@ -125,9 +135,10 @@ class NodeJobs:
         await self._node.stop()
 
     async def _forget_dropped(self, backlog: Backlog, redis: ArqRedis) -> None:
-        """Remove jobs from the backlog that have ended without a call of `after_job_end`.
+        """Regularly remove the jobs from the backlog that arq has dropped without telling us.
 
-        So do jobs without tries left, and those that were aborted, have expired or are unknown.
+        arq does not call `after_job_end` for jobs that have no tries left, were aborted, have
+        expired or are unknown.
         """
         while True:
             await asyncio.sleep(_FORGET_S)
@@ -135,7 +146,7 @@ class NodeJobs:
                 await backlog.forget(functools.partial(_is_kept, redis))
 
     async def _wait(self, context: _Context) -> None:
-        """Wait until the node operates, before arq begins to measure how long the job takes."""
+        """Wait until the node may serve, before arq starts the job's timeout."""
         try:
             await self._node.wait_operating(patient=True)
         except (SuspendedError, asyncio.CancelledError):
@@ -158,7 +169,8 @@ class NodeJobs:
     async def _end(self, context: _Context) -> None:
         """Record the end of a job, even if the worker stops in the meantime.
 
-        An interrupted record would be waited for until `ttl_s`, and arq would not call `_stop`.
+        If this were interrupted, an upgrade would wait for the job until `ttl_s`, and arq would not
+        call `_stop`.
         """
         ending = asyncio.ensure_future(self._record_end(context))
         while not ending.done():
@@ -190,7 +202,10 @@ def _require_known_arq() -> None:
 
 
 async def _is_kept(redis: ArqRedis, job_id: str) -> bool:
-    """True while arq may still run a job. `Job.status` would need the name of its queue."""
+    """Return True while arq may still run a job.
+
+    This checks the job's key, because `Job.status` would need the name of its queue.
+    """
     return bool(await redis.exists(resolve_name(_JOB_PREFIX) + job_id))
 
 

@@ -1,4 +1,4 @@
-"""ASGI applications: FastAPI, Starlette, Litestar, Django and others.
+"""Runs a node inside an ASGI application, such as FastAPI, Starlette, Litestar or Django.
 
 app.add_middleware(NodeMiddleware, node=node)  # FastAPI and Starlette
 app = NodeMiddleware(app, node=node)  # all others
@@ -28,19 +28,20 @@ _RETRY_S = 5.0
 
 
 class NodeMiddleware:
-    """Runs a node as long as the application, and guards each HTTP request.
+    """Runs a node together with an ASGI application, and keeps each request at one version.
 
     A request gets the status 503 while the node may not operate. WebSockets are not guarded: use
     `node.guard()` for each of their messages. The node is also in the scope of each request, under
     the key `peerupgrade`.
 
     Args:
-        app: the application.
-        node: a node that is not running; it starts before the application and stops after it. If
+        app: The ASGI application to wrap.
+        node: A node that is not running; it starts before the application and stops after it. If
             the server sends no lifespan events, it starts with the first request.
-        unguarded: paths of requests that are not guarded, because they last long, such as streams
-            of events, or because they must always work, such as health checks. They are those of
-            the application's routes, without the prefix of a proxy or an outer application.
+        unguarded: The paths of requests that are not guarded, because they last long, such as
+            streams of events, or because they must always work, such as health checks. They are
+            those of the application's routes, without the prefix of a proxy or an outer
+            application.
     """
 
     def __init__(self, app: Application, node: Node, *, unguarded: Container[str] = ()) -> None:
@@ -53,7 +54,7 @@ class NodeMiddleware:
         self._keeper: asyncio.Task[None] | None = None
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle one connection, or the life of the application."""
+        """Handle one ASGI connection, or the application's lifespan events."""
         scope["peerupgrade"] = self._node
         if scope["type"] == "lifespan":
             self._has_lifespan = True
@@ -82,7 +83,10 @@ class NodeMiddleware:
         return scope["path"] in self._unguarded or _route(scope) in self._unguarded
 
     def _start(self) -> asyncio.Future[None] | None:
-        """Start the node without lifespan events; return what is done once it operates."""
+        """Start the node on the first request, for a server that sends no lifespan events.
+
+        Return a future that is done once the node operates, or None if the program runs the node.
+        """
         loop = asyncio.get_running_loop()
         if self._starting is not None and self._starting.get_loop() is loop:
             return self._starting
@@ -117,7 +121,7 @@ class NodeMiddleware:
             await self._node.stop()
 
     async def _guarded(self, name: str, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle a request while the node is not steady, so that it may have to wait or fail."""
+        """Handle a request while the node is not operating normally: it may wait, or get a 503."""
         async with AsyncExitStack() as stack:
             try:
                 await stack.enter_async_context(self._node.guard(name))
@@ -128,7 +132,7 @@ class NodeMiddleware:
 
 
 def _route(scope: Message) -> str:
-    """Return the path of a request within the application that gets it."""
+    """Return the path of a request without the prefix under which the application is mounted."""
     path, prefix = str(scope["path"]), str(scope.get("root_path") or "").rstrip("/")
     return path[len(prefix) :] if path.startswith(f"{prefix}/") else path
 
@@ -141,7 +145,10 @@ async def _send_unavailable(send: Send) -> None:
 
 
 class _Lifespan:
-    """The node's life around that of the application, which may know nothing of lifespans."""
+    """Handles the ASGI lifespan events: starts the node before the application, stops it after.
+
+    The application itself need not support these events.
+    """
 
     def __init__(self, node: Node, receive: Receive, send: Send) -> None:
         self._node = node
@@ -174,12 +181,15 @@ class _Lifespan:
             await self._answer({"type": "lifespan.shutdown.complete"})
 
     async def _receive_again(self) -> Message:
-        """Give the application the first message, which was received for the node."""
+        """Receive a lifespan event for the application, replaying the startup event first."""
         startup, self._startup = self._startup, None
         return startup if startup is not None else await self._receive()
 
     async def _answer(self, message: Message) -> None:
-        """Stop the node before the server learns that the application has ended."""
+        """Pass the application's lifespan answer on to the server.
+
+        Unless the answer is a successful startup, the node is stopped first.
+        """
         self._has_answered = True
         if message["type"] == "lifespan.startup.complete":
             self._node.startup_done()

@@ -1,4 +1,4 @@
-"""Jobs and messages that were sent and are not done yet.
+"""Tracks queued jobs and messages, so that an upgrade can wait for those of older versions.
 
 Theory of operation: a job is written for the version that its sender operates at, and may wait in a
 queue while the cluster is upgraded. So each one is recorded in a collection, with that version. The
@@ -33,7 +33,7 @@ _COUNT_S = 1.0
 _WRITES, _REWRITE_S = 20, 0.05
 _SCHEDULE = "schedule "  # begins the key of a record that stands for repeated schedules
 
-QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # queue and headers of each
+QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # each job's queue and headers
 
 
 class Backlog:
@@ -56,9 +56,11 @@ class Backlog:
         self._queues: list[Callable[[], QueuedJobs]] = []
 
     def drain_before(self, version: str) -> None:
-        """Keep the data version below `version` until all older jobs are done.
+        """Keep the upgrade to `version` from completing until all older jobs are done.
 
-        Call it for each version that has changed the format of jobs, before the node starts.
+        The data version stays below `version` until then.
+
+        Call this for each version that has changed the format of jobs, before the node starts.
         """
         self._node.migration(version, name=f"drain-{self._name}")(self._drain)
 
@@ -67,9 +69,10 @@ class Backlog:
         self._queues.append(read_queues)
 
     async def give_up(self, *, before: str) -> int:
-        """Delete the records of all jobs and schedules of older versions; return their number.
+        """Stop waiting for all jobs and schedules older than `before`, and return their number.
 
-        Call it when you know that they are lost. Jobs in a watched queue still count.
+        This deletes their records, so call it only when you know that they are lost. Jobs in a
+        watched queue still count.
         """
         keys = await self._older(before)
         for key in keys:
@@ -85,8 +88,8 @@ class Backlog:
             job: The name of the job in its queue, by which a dropped job can be recognised.
 
         Raises:
-            StaleVersionError: the node was suspended.
-            UnavailableError: the store does not answer.
+            StaleVersionError: The node was suspended.
+            UnavailableError: The store does not answer.
         """
         key = f"{uuid4().hex}:{job}" if job else uuid4().hex
         ttl_s = self._lasts_s(due_in_s)
@@ -94,7 +97,10 @@ class Backlog:
         return {KEY: key}
 
     async def add_schedule(self, task: str, version: str) -> None:
-        """Record that a task is repeated with arguments of a version; errors as for `add`."""
+        """Record a repeating schedule, whose jobs will have arguments in the format of `version`.
+
+        This raises the same errors as `add`.
+        """
         await _repeat(lambda: self._jobs.put(_schedule_key(task, version), version))
 
     def _lasts_s(self, due_in_s: float) -> float:
@@ -115,10 +121,10 @@ class Backlog:
                 await _repeat(lambda: put(key, version, ttl_s=ttl_s))
 
     async def forget(self, is_waiting: Callable[[str], Awaitable[bool]]) -> None:
-        """Remove jobs that the queue has dropped, while older jobs are waited for.
+        """While an upgrade waits for older jobs, stop tracking those that the queue has dropped.
 
         Args:
-            is_waiting: tells whether the queue still has a job with this name.
+            is_waiting: Tells whether the queue still has a job with the given name.
         """
         for key in await self._awaited():
             _, _, job = key.partition(":")
@@ -128,17 +134,17 @@ class Backlog:
     async def forget_schedules(
         self, read_schedules: Callable[[], AsyncIterator[tuple[str, str]]]
     ) -> None:
-        """Remove schedules that were deleted, while older jobs are waited for.
+        """While an upgrade waits for older jobs, stop tracking schedules that were deleted.
 
         Args:
-            read_schedules: yields the task and the version of every repeated schedule.
+            read_schedules: Yields the task and the version of every repeated schedule.
         """
         if recorded := {key for key in await self._awaited() if key.startswith(_SCHEDULE)}:
-            for key in recorded - {_schedule_key(*one) async for one in read_schedules()}:
+            for key in recorded - {_schedule_key(*pair) async for pair in read_schedules()}:
                 await self.remove({KEY: key})
 
     async def _awaited(self) -> list[str]:
-        """Return the keys of the records that hold back the data version."""
+        """Return the keys of the older jobs and schedules that the upgrade is waiting for now."""
         record = self._node.status().record
         if record is None or not record.is_settled or record.data == record.acting:
             return []  # a job that was just recorded may not have been sent yet
@@ -148,7 +154,7 @@ class Backlog:
         """Wait until no job of an older version is left.
 
         Raises:
-            DataError: a schedule would send such jobs for ever.
+            DataError: A schedule would send such jobs for ever.
         """
         total = 0
         while True:
@@ -164,7 +170,7 @@ class Backlog:
             await asyncio.sleep(_COUNT_S)
 
     async def _count_recorded(self, version: str) -> tuple[int, str]:
-        """Return the number of older jobs that have a record, and a note for operators."""
+        """Return how many tracked jobs are older than `version`, and a note for operators."""
         keys = await self._older(version)
         if schedules := sorted(key for key in keys if key.startswith(_SCHEDULE)):
             others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
@@ -180,16 +186,19 @@ class Backlog:
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs in the watched queues, and a note for operators."""
-        is_older, found = self._is_older_than(version), Counter[str]()
+        is_older, per_queue = self._is_older_than(version), Counter[str]()
         for read_queues in self._queues:
             async for queue, headers in read_queues():
                 if VERSION in headers and is_older(headers[VERSION]):
-                    found[queue] += 1
+                    per_queue[queue] += 1
         remedy = "if no worker takes them, start one or delete them there"
-        return found.total(), f"older jobs still wait in {', '.join(sorted(found))}: {remedy}"
+        return (
+            per_queue.total(),
+            f"older jobs still wait in {', '.join(sorted(per_queue))}: {remedy}",
+        )
 
     async def _older(self, version: str) -> list[str]:
-        """Return the keys of the records that were made under an older version."""
+        """Return the keys of the tracked jobs and schedules that are older than `version`."""
         is_older = self._is_older_than(version)
         return [job.key async for job in self._jobs.scan(1000) if is_older(job.value)]
 
@@ -204,7 +213,7 @@ def _schedule_key(task: str, version: str) -> str:
 
 
 async def _repeat(write: Callable[[], Awaitable[object]]) -> None:
-    """Repeat a write that the store refuses while the acting version rises."""
+    """Run a write of shared data, and retry it if the store refuses it during a version change."""
     for _ in range(_WRITES - 1):
         with suppress(StaleVersionError):
             await write()
@@ -216,11 +225,13 @@ async def _repeat(write: Callable[[], Awaitable[object]]) -> None:
 async def headers_of_new_job(
     node: Node, backlog: Backlog | None, *, due_in_s: float = 0.0
 ) -> dict[str, str]:
-    """Return the headers to send with a job that may begin after `due_in_s`.
+    """Record a new job in the backlog, if there is one, and return the headers to send with it.
+
+    The headers name the node's current version. The job may begin after `due_in_s`.
 
     Raises:
-        SuspendedError: the node may not operate now.
-        StaleVersionError, UnavailableError: as for `Backlog.add`.
+        SuspendedError: The node may not operate now.
+        StaleVersionError, UnavailableError: These are raised as in `Backlog.add`.
     """
     async with node.guard() as version:
         recorded = await backlog.add(version, due_in_s=due_in_s) if backlog is not None else {}
@@ -236,25 +247,26 @@ async def guard_job(
     name: str = "a job",
     is_done: Callable[[Exception | None], bool] = lambda error: error is None,
 ) -> AsyncIterator[str]:
-    """Guard a received job, once the node operates, and record its end.
+    """Run a received job at one version, once the node may serve, and record the job's end.
 
     Args:
-        node: of the worker.
-        backlog: in which the job is recorded.
-        headers: of the job, or of each one of a batch.
-        name: of the job, for operators.
-        is_done: tells whether a job that ended with this error, or None, is not delivered again.
+        node: The worker's node.
+        backlog: The backlog in which the job is recorded, if any.
+        headers: The headers of the job, or of each job of a batch.
+        name: The name of the job that operators see.
+        is_done: Tells whether a job that ended with this error (None on success) will not be
+            delivered again.
 
     Raises:
-        SuspendedError: the node stops, so another worker must do the job.
+        SuspendedError: The node stops, so another worker must do the job.
     """
     await node.wait_operating(patient=True)
     async with node.guard(name) as version:
 
         async def end(error: Exception | None) -> None:
-            for one in [headers] if isinstance(headers, Mapping) else headers:
+            for job_headers in [headers] if isinstance(headers, Mapping) else headers:
                 if backlog is not None:
-                    await (backlog.remove if is_done(error) else backlog.fail)(one)
+                    await (backlog.remove if is_done(error) else backlog.fail)(job_headers)
 
         try:
             yield version

@@ -1,4 +1,4 @@
-"""Consumers and producers of messages made with FastStream, for all of its brokers.
+"""Connects a node to the message consumers and producers of FastStream, for all of its brokers.
 
 broker = KafkaBroker(url, middlewares=[node_middleware(node, Backlog(node))])
 """
@@ -29,17 +29,18 @@ _SUBSCRIBER = "handler_"  # the key under which the context has the subscriber o
 
 
 def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[..., BaseMiddleware]:
-    """Return a middleware that guards each message and sends along the version it was made under.
+    """Return a FastStream middleware that guards each message and labels it with a version.
 
-    The version is the header `peerupgrade-version`.
+    A message is handled at one version from start to end. The version of its sender is in the
+    header `peerupgrade-version`.
 
     Args:
-        node: its life is that of the application: start it in the `lifespan`.
-        backlog: records the messages, so that old ones can be waited for. Those of a batch are then
-            sent one by one. Default: none.
+        node: A node that runs as long as the application. Start it in the `lifespan`.
+        backlog: Records the open messages, so that an upgrade can wait for the old ones. The
+            messages of a batch are then sent one by one. By default they are not recorded.
 
     Raises:
-        ConfigError: this release of FastStream has changed something that the backlog needs.
+        ConfigError: This release of FastStream has changed something that the backlog needs.
     """
     if backlog is not None:
         names = (_SUBSCRIBER, "ack_policy")
@@ -48,7 +49,10 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
 
 
 def _subscribers_use(name: str) -> bool:
-    """Look for a name in the source of subscribers, since no object has it before they run."""
+    """Check that FastStream's subscribers still use a name, by searching their source code.
+
+    No object has the name before the subscribers run.
+    """
     try:
         source = getsource(resolve_name("faststream._internal.endpoint.subscriber.usecase"))
     except OSError:  # a frozen application has no source
@@ -57,12 +61,13 @@ def _subscribers_use(name: str) -> bool:
 
 
 def watch_queues(broker: RedisBroker, backlog: Backlog) -> None:
-    """Let a backlog wait for every message that the broker's subscribers have yet to handle.
+    """Make upgrades also wait for older messages that are still in the broker's Redis queues.
 
-    It reads their lists, and their streams that have a group of consumers.
+    The backlog then reads the subscribers' lists, and those of their streams that have a consumer
+    group.
 
     Raises:
-        ConfigError: this release of FastStream has changed how subscribers describe their queues.
+        ConfigError: This release of FastStream has changed how subscribers describe their queues.
     """
     config = "faststream.redis.subscriber.config:RedisSubscriberConfig"
     require(
@@ -77,15 +82,15 @@ def watch_queues(broker: RedisBroker, backlog: Backlog) -> None:
     async def read_queues() -> QueuedJobs:
         client = await broker.connect()
         subscribers: list[Any] = broker.subscribers
-        for one in subscribers:
-            if queue := getattr(one, "list_sub", None):
+        for subscriber in subscribers:
+            if queue := getattr(subscriber, "list_sub", None):
                 messages = waiting_in_list(client, queue.name, grows_left=False)
-            elif (queue := getattr(one, "stream_sub", None)) and queue.group:
+            elif (queue := getattr(subscriber, "stream_sub", None)) and queue.group:
                 messages = waiting_in_stream(client, queue.name, b"__data__", queue.group)
             else:
                 continue
             async for message in messages:
-                _, headers = one.config.message_format.parse(message)
+                _, headers = subscriber.config.message_format.parse(message)
                 yield queue.name, headers
 
     backlog.watch(read_queues)
@@ -108,9 +113,9 @@ class _Middleware(BaseMiddleware):
             return await call_next(msg)
 
     def _is_done(self, msg: StreamMessage[Any], error: Exception | None) -> bool:
-        """True if the broker does not deliver the message again after this error.
+        """Return True if the broker will not deliver the message again after this outcome.
 
-        It may deliver a rejected one, later and through another queue.
+        The broker may deliver a rejected message again, later and through another queue.
         """
         if error is None:  # the consumer may have answered the broker itself
             return msg.committed in (None, AckStatus.ACKED)
@@ -123,11 +128,11 @@ class _Middleware(BaseMiddleware):
         self, call_next: Callable[[PublishCommand], Awaitable[Any]], cmd: PublishCommand
     ) -> Any:
         result = None
-        for one in _split(cmd) if self._backlog is not None else [cmd]:
+        for single in _split(cmd) if self._backlog is not None else [cmd]:
             headers = await headers_of_new_job(self._node, self._backlog)
-            one.headers = {**(one.headers or {}), **headers}
+            single.headers = {**(single.headers or {}), **headers}
             try:
-                result = await call_next(one)
+                result = await call_next(single)
             except Exception:
                 if self._backlog is not None:
                     await self._backlog.remove(headers)
@@ -136,15 +141,15 @@ class _Middleware(BaseMiddleware):
 
 
 def _split(cmd: PublishCommand) -> list[PublishCommand]:
-    """Return a command for each message of a batch: together, all would have the same headers."""
+    """Split a batch into one publish command per message, so that each gets its own headers."""
     if len(cmd.batch_bodies) <= 1:
         return [cmd]
-    found = []
+    commands = []
     for place, body in enumerate(cmd.batch_bodies):
-        one: Any = copy(cmd)
+        single: Any = copy(cmd)
         if hasattr(cmd, "key_for"):  # those of Kafka may have a key each
-            one.key = cmd.key_for(place)
-            one.key_for = lambda _index, own=one: own.key
-        one.batch_bodies = (body,)
-        found.append(one)
-    return found
+            single.key = cmd.key_for(place)
+            single.key_for = lambda _index, own=single: own.key
+        single.batch_bodies = (body,)
+        commands.append(single)
+    return commands

@@ -1,11 +1,12 @@
-"""Servers with several worker processes, such as `uvicorn --workers` and gunicorn.
+"""Gives each worker process of a server, such as `uvicorn --workers` or gunicorn, its own node.
 
     node = peerupgrade.Node(worker_settings(settings))
 
 Each worker is a member of the cluster. Theory of operation: a worker takes the lowest free number,
 and holds a lock on it until its process ends, however it ends. A worker that replaces a crashed one
-therefore gets its number and name, and continues with its persisted state. A worker that
-stops cannot know whether it will be replaced, so it holds its place for a while (R52).
+therefore gets its number and name, and continues with its persisted state. A worker that stops
+cannot know whether it will be replaced, so it stays a member for a while. Otherwise the acting
+version could rise and lock its replacement out (R52).
 """
 
 from __future__ import annotations
@@ -28,22 +29,22 @@ _LOCK = "worker.lock"
 
 
 def worker_settings(settings: Settings) -> Settings:
-    """Return the settings of this worker, with a name and a state directory of its own.
+    """Return the settings for this worker process, with its own node name and state directory.
 
     Call it once, in the worker. Ephemeral nodes need none of this, and get their settings back.
 
     Args:
-        settings: the same for all workers of this machine. The names of the workers are `name-1`,
-            `name-2` and so on.
+        settings: The settings that all workers of this machine have in common. The workers are
+            named `name-1`, `name-2` and so on.
 
     Raises:
-        ConfigError: the state directory cannot be written, or gunicorn loads the application before
-            it starts its workers (`--preload`).
+        ConfigError: The application is loaded before gunicorn starts its workers (`--preload`).
+        DiskError: The state directory cannot be written.
     """
     if settings.ephemeral:
         return settings
     if _is_worker():
-        given = {one.name: getattr(settings, one.name) for one in fields(settings)}
+        given = {field.name: getattr(settings, field.name) for field in fields(settings)}
         settings = WorkerSettings(**given)
         end_with_parent = die_with_parent(os.getppid())
         if end_with_parent is not None:
@@ -60,7 +61,7 @@ def _is_worker() -> bool:
     """True if uvicorn or gunicorn has started this process as a worker.
 
     Raises:
-        ConfigError: this process is gunicorn's master.
+        ConfigError: This process is gunicorn's master.
     """
     # gunicorn forks within `spawn_worker`, so its workers have that function on their stack.
     callers = {

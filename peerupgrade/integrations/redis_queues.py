@@ -10,10 +10,10 @@ _PAGE = 500
 
 
 async def waiting_in_list(client: Any, key: str, *, grows_left: bool) -> AsyncIterator[bytes]:
-    """Yield every message of a list, some perhaps twice.
+    """Yield every message in a Redis list without removing it; some may be yielded twice.
 
-    It begins with the newest one: counted from the other end, each message that a worker takes
-    would hide another one.
+    The scan begins with the newest message. If it counted from the other end, each message that a
+    worker takes meanwhile would make it skip another one.
     """
     for first in count(0, _PAGE):
         last = first + _PAGE - 1
@@ -27,10 +27,10 @@ async def waiting_in_list(client: Any, key: str, *, grows_left: bool) -> AsyncIt
 async def waiting_in_stream(
     client: Any, key: str, field: bytes, group: str
 ) -> AsyncIterator[bytes]:
-    """Yield a field of each entry that a group has not received, or has not acknowledged."""
+    """Yield a field of each Redis stream entry that a consumer group has not acknowledged yet."""
     if not await client.exists(key):
         return
-    delivered = {one["name"]: one["last-delivered-id"] for one in await client.xinfo_groups(key)}
+    delivered = {info["name"]: info["last-delivered-id"] for info in await client.xinfo_groups(key)}
     after = delivered.get(group.encode(), b"0")
     while entries := await client.xrange(key, b"(" + after, count=_PAGE):
         after, _ = entries[-1]
@@ -40,6 +40,6 @@ async def waiting_in_stream(
     while group.encode() in delivered and (
         pending := await client.xpending_range(key, group, b"(" + after, "+", _PAGE)
     ):
-        for after in (one["message_id"] for one in pending):
+        for after in (entry["message_id"] for entry in pending):
             for _, fields in await client.xrange(key, after, after):  # none if it was deleted
                 yield fields.get(field, b"")

@@ -1,4 +1,4 @@
-"""Job queues made with taskiq.
+"""Runs a node inside the workers and schedulers of a taskiq job queue.
 
 broker = RedisStreamBroker(url).with_middlewares(NodeMiddleware(node, Backlog(node)))
 
@@ -61,14 +61,15 @@ _Guard: TypeAlias = tuple[AsyncExitStack, dict[str, Any]]  # with the headers of
 
 
 class NodeMiddleware(TaskiqMiddleware):
-    """Runs a node in each worker, guards each job, and sends along the version it was made under.
+    """Runs a node in each taskiq worker, guards each job, and labels jobs with a version.
 
-    The version is the label `peerupgrade-version`. Outside of workers, the application itself runs
-    the node.
+    The sender's version is in the label `peerupgrade-version`. Outside of workers, the application
+    itself runs the node.
 
     Args:
-        node: a node that is not running.
-        backlog: records the jobs, so that old ones can be waited for. Default: none.
+        node: A node that is not running.
+        backlog: Records the open jobs, so that an upgrade can wait for the old ones. By default
+            they are not recorded.
     """
 
     def __init__(self, node: Node, backlog: Backlog | None = None) -> None:
@@ -81,7 +82,7 @@ class NodeMiddleware(TaskiqMiddleware):
         self._forgetting: asyncio.Task[None] | None = None
 
     def set_broker(self, broker: AsyncBroker) -> None:
-        """Let the backlog watch the broker's queues, and drop jobs that cannot be sent.
+        """Attach to a broker: let the backlog watch its queues, and forget jobs it fails to send.
 
         Raises:
             ConfigError: taskiq or taskiq-redis has changed something that the middleware uses.
@@ -122,13 +123,13 @@ class NodeMiddleware(TaskiqMiddleware):
             await self._node.stop()
 
     async def _forget_deleted(self, backlog: Backlog) -> None:
-        """Remove repeated schedules from the backlog that no source has any more."""
+        """Regularly remove the repeating schedules from the backlog that have been deleted."""
 
         async def read_schedules() -> AsyncIterator[tuple[str, str]]:
             for source in self.sources:
-                for one in await source.get_schedules():
-                    if one.time is None and VERSION in one.labels:
-                        yield one.task_name, one.labels[VERSION]
+                for schedule in await source.get_schedules():
+                    if schedule.time is None and VERSION in schedule.labels:
+                        yield schedule.task_name, schedule.labels[VERSION]
 
         while True:
             await asyncio.sleep(_FORGET_S)
@@ -151,12 +152,10 @@ class NodeMiddleware(TaskiqMiddleware):
     async def scheduling(
         self, task: str, labels: dict[str, Any], at: datetime | None
     ) -> AsyncIterator[dict[str, str]]:
-        """Record a job while it is scheduled, and yield labels to add to those that it has.
+        """Record a job in the backlog as it is being scheduled, and yield the labels to add to it.
 
-        Args:
-            task: name of its task.
-            labels: of the job.
-            at: its time; None if it is repeated.
+        `labels` are those that the job already has. `at` is the time at which it is due, or None
+        for a repeating schedule.
         """
         if at is None:
             async with self._node.guard() as operating:  # or the scheduler could forget it too soon
@@ -178,7 +177,7 @@ class NodeMiddleware(TaskiqMiddleware):
             await self._backlog.remove(labels)
 
     async def _labels(self, labels: dict[str, Any], due_in_s: float) -> dict[str, str]:
-        """Record a job that is sent now, and return labels to add to those that it has."""
+        """Record a job that is being sent in the backlog, and return the labels to add to it."""
         if VERSION not in labels:
             return await headers_of_new_job(self._node, self._backlog, due_in_s=due_in_s)
         if self._backlog is None:
@@ -192,7 +191,7 @@ class NodeMiddleware(TaskiqMiddleware):
         return {}
 
     async def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
-        """Begin a guarded operation."""
+        """Begin the job's guarded operation, so that it keeps one version until it ends."""
         stack, headers = AsyncExitStack(), dict(message.labels)
         await stack.enter_async_context(
             guard_job(self._node, self._backlog, headers, name=f"job {message.task_name}")
@@ -201,7 +200,7 @@ class NodeMiddleware(TaskiqMiddleware):
         return message
 
     async def post_execute(self, message: TaskiqMessage, result: TaskiqResult[Any]) -> None:
-        """End it."""
+        """End the job's guarded operation; it leaves the backlog unless it was queued again."""
         stack, headers = self._guards[asyncio.current_task()].pop()
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
             headers.clear()  # the job waits in the queue again, so it stays in the backlog
@@ -214,7 +213,10 @@ def _due_in_s(at: datetime) -> float:
 
 
 def _has_redis_queues(broker: AsyncBroker) -> bool:
-    """True for the brokers of taskiq-redis that keep jobs; that package need not be installed."""
+    """Return True if the broker is one of taskiq-redis that keeps jobs in lists or streams.
+
+    Classes are matched by name, because that package need not be installed.
+    """
     return any(
         kind.__module__.startswith("taskiq_redis.")
         and kind.__name__.startswith(("ListQueue", "RedisStream"))
@@ -236,7 +238,7 @@ def _require_known_queues(broker: Any) -> None:
 
 
 async def _read_redis_queues(broker: Any) -> QueuedJobs:
-    """Yield the jobs in the queues of a broker, and in those that its tasks name."""
+    """Yield the queue and the labels of each job in a broker's queues and in those of its tasks."""
     named = (task.labels.get("queue_name") for task in broker.get_all_tasks().values())
     queues = {broker.queue_name, *getattr(broker, "additional_streams", ()), *filter(None, named)}
     async with _redis_client(broker) as client:
@@ -253,7 +255,7 @@ async def _read_redis_queues(broker: Any) -> QueuedJobs:
 
 
 def _redis_client(broker: Any) -> Any:
-    """Return a context manager with a client of a single server, of Sentinel or of a cluster."""
+    """Return a context manager with a Redis client for a broker's server, Sentinels or cluster."""
     if hasattr(broker, "connection_pool"):
         return Redis(connection_pool=broker.connection_pool)
     if hasattr(broker, "sentinel"):
@@ -262,11 +264,11 @@ def _redis_client(broker: Any) -> Any:
 
 
 def _middleware_of(broker: AsyncBroker) -> NodeMiddleware | None:
-    return next((one for one in broker.middlewares if isinstance(one, NodeMiddleware)), None)
+    return next((added for added in broker.middlewares if isinstance(added, NodeMiddleware)), None)
 
 
 def _labelled(schedule: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
-    """Let a method of `AsyncKicker` label what it schedules."""
+    """Wrap a scheduling method of taskiq's `AsyncKicker`, so that it labels jobs with a version."""
 
     @functools.wraps(schedule)
     async def run(kicker: AsyncKicker[Any, Any], /, *args: Any, **kw: Any) -> Any:

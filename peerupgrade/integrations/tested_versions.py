@@ -26,10 +26,12 @@ TESTED = {
 
 
 def require(package: str, parts: Mapping[str, Callable[[], object]]) -> None:
-    """Check parts of a package, each with a function that is true if the part is as expected.
+    """Check that an installed package still has the undocumented parts that we rely on.
+
+    `parts` maps the name of each part to a function that returns true if it is as expected.
 
     Raises:
-        ConfigError: a part is missing or has changed. The message names the tested versions.
+        ConfigError: A part is missing or has changed. The message names the tested versions.
     """
     changed = [name for name, is_there in parts.items() if not _holds(is_there)]
     if not changed:
