@@ -7,7 +7,7 @@
         assert cluster.nodes["n1"].operating == "1.0"
 
 `cluster` is a pytest fixture that comes with the package; such a test needs no other plug-in, no
-server and no waiting. `rolling` draws the orders of upgrades, crashes and operations itself.
+server and no waiting. `rolling` tries random orders of upgrades, crashes and operations by itself.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Releases that are installed in environments of their own, for `rolling`.
+"""Lets `rolling` test releases that are installed in separate virtual environments.
 
-Theory of operation: each release has a process, and all of its nodes live there. This process has
-the store, and the clock of all. Only one process runs at a time: it runs until it has nothing left
-to do at the present moment, and then reports when it wants to continue. So a seed always leads to
-the same events. The other side is `host`.
+Theory of operation: each release has a process, and all of its nodes live there. The test's own
+process has the store, and the clock for all of them. Only one process runs at a time: it runs until
+it has nothing left to do at the present moment, and then reports when it wants to continue. So a
+seed always leads to the same events. The module `host` is the program of a release's process.
 """
 
 from __future__ import annotations
@@ -30,14 +30,17 @@ from peerupgrade.testing.memory import MemoryCluster
 
 @dataclass(frozen=True, slots=True)
 class Installed:
-    """A release in an environment of its own, which must also contain this peerupgrade.
+    """A release of your program in its own virtual environment, for a test with `rolling`.
+
+    The environment must also contain this release of peerupgrade.
 
     Arguments and results of its methods, and the values in `shared`, are copied between processes.
 
     Attributes:
-        program: `module:function`; the function gets a node and `shared`, and returns the program.
-        python: interpreter of the virtual environment. Default: that of the test.
-        path: directory of its modules, if they are not installed.
+        program: A function, given as `module:function`. It gets a node and `shared`, and returns
+            the program.
+        python: The interpreter of the virtual environment. The default is that of the test.
+        path: The directory with the release's modules, if they are not installed.
     """
 
     program: str
@@ -46,12 +49,14 @@ class Installed:
 
 
 class ReleaseProcess:
-    """The process of one release; see `host`.
+    """Controls the child process in which a test runs all nodes of one release; see `host`.
 
     Attributes:
-        next_at_s: when it wants to continue; None: only if something happens.
-        results: of calls that have ended, by their number: whether they succeeded, and the value.
-        inbox: messages to its nodes: number of the subscription, and the message.
+        next_at_s: The virtual time of the process's next timer; None if it has none.
+        results: The outcome of each finished call, by its number: whether it succeeded, and its
+            value.
+        inbox: The broadcasts that wait for delivery to its nodes, each with the number of its
+            subscription.
     """
 
     def __init__(self, release: Installed) -> None:
@@ -67,7 +72,7 @@ class ReleaseProcess:
         theirs.close()
 
     def begin(self, seed: int, store: MemoryCluster, shared: dict[str, Any]) -> None:
-        """Begin with no nodes."""
+        """Make the process start a new test run, with the given seed and no nodes yet."""
         self.next_at_s: float | None = None
         self.results: dict[int, tuple[bool, Any]] = {}
         self.inbox: deque[tuple[int, Broadcast]] = deque()
@@ -78,12 +83,12 @@ class ReleaseProcess:
         self._run_until_it_rests()
 
     def resume(self, now_s: float, order: str, *details: Any) -> None:
-        """Give an order, and let the process run until it has nothing to do at this moment."""
+        """Send the process an order, and let it run until it is idle at this virtual time."""
         self._connection.send((now_s, self._shared, order, details))
         self._run_until_it_rests()
 
     def end(self) -> None:
-        """End the nodes."""
+        """End the current test run and its nodes. The process stays for the next run."""
         for unsubscribe in self._subscriptions.values():
             unsubscribe()
         self._connection.send((0.0, {}, "end", ()))
@@ -109,8 +114,10 @@ class ReleaseProcess:
                 case "unsubscribe", number:
                     self._subscriptions.pop(number)()
                 case "store", name, arguments:
-                    found = getattr(self._store, name)
-                    self._connection.send(found(*arguments) if callable(found) else found)
+                    attribute = getattr(self._store, name)
+                    self._connection.send(
+                        attribute(*arguments) if callable(attribute) else attribute
+                    )
                 case unknown:
                     raise AssertionError(unknown)
 
@@ -128,7 +135,7 @@ class ReleaseProcess:
 
 @contextmanager
 def release_processes(releases: Iterable[object]) -> Iterator[Mapping[Installed, ReleaseProcess]]:
-    """Start a process for each installed release, and end it."""
+    """Start a child process for each `Installed` release, and end them all after the block."""
     processes: dict[Installed, ReleaseProcess] = {}
     try:
         for release in releases:
@@ -141,10 +148,11 @@ def release_processes(releases: Iterable[object]) -> Iterator[Mapping[Installed,
 
 
 class InstalledCluster:
-    """Like `Cluster`, with nodes in the processes of their releases.
+    """A test cluster like `Cluster`, whose nodes run in a separate process for each release.
 
     Attributes:
-        programs: by name of the node; all of their methods are asynchronous here.
+        programs: A proxy for the program of each node, by the node's name. All of its methods are
+            asynchronous.
     """
 
     def __init__(
@@ -160,7 +168,7 @@ class InstalledCluster:
             process.begin(seed, self.store, shared)
 
     async def start(self, name: str, installed: str, release: Installed, **settings: Any) -> None:
-        """Start a node and wait until it operates."""
+        """Start a node in the process of its release, and wait until it may serve."""
         home = self._homes[name] = self._processes[release]
         await self._call(home, "", "start", name, installed, self._disks.get(name), **settings)
         self.programs[name] = _Program(partial(self._call, home, name))
@@ -187,7 +195,7 @@ class InstalledCluster:
         await self._call(next(iter(self._homes.values())), "", "release_hold")
 
     async def advance(self, *, seconds: float) -> None:
-        """Let time pass."""
+        """Let virtual time pass in all processes."""
         until_s = asyncio.get_running_loop().time() + seconds
         while asyncio.get_running_loop().time() < until_s:
             await self._continue(until_s)
@@ -195,7 +203,7 @@ class InstalledCluster:
     async def _call(
         self, process: ReleaseProcess, node: str, method: str, *args: Any, **kwargs: Any
     ) -> Any:
-        """Call a method of a program, or of the process' cluster if `node` is empty."""
+        """Call a method of a node's program in its process, or of the host if `node` is empty."""
         number, now_s = next(self._numbers), asyncio.get_running_loop().time()
         process.resume(now_s, "call", number, node, method, args, kwargs)
         while number not in process.results:
@@ -206,7 +214,7 @@ class InstalledCluster:
         raise value
 
     async def _continue(self, until_s: float = float("inf")) -> None:
-        """Deliver what was broadcast, or else let time pass until a process has something to do."""
+        """Deliver pending broadcasts, or else advance virtual time to a process's next timer."""
         await asyncio.sleep(0)  # the store broadcasts with the event loop
         now_s, processes = asyncio.get_running_loop().time(), self._processes.values()
         waiting = [process for process in processes if process.inbox]
@@ -223,7 +231,7 @@ class InstalledCluster:
 
 
 class _Program:
-    """A program in another process."""
+    """A proxy that forwards method calls to a program in another process."""
 
     def __init__(self, call: Callable[..., Awaitable[Any]]) -> None:
         self._call = call

@@ -1,4 +1,4 @@
-"""Which gates were asked in both states while tests ran."""
+"""Measures which `is_active` calls of a program returned both true and false during its tests."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from peerupgrade.testing.gates import Gate, Releases, find_gates
 
 
 class GateCoverage:
-    """Watches `Node.is_active` until `stop`.
+    """Records the answers of `Node.is_active` for each place that calls it, until `stop`.
 
     Args:
-        directory: that the paths are relative to.
-        paths: files and directories of the program.
+        directory: The directory to which the paths are relative.
+        paths: The files and directories of the program.
     """
 
     def __init__(self, directory: Path, paths: Iterable[str]) -> None:
@@ -38,13 +38,13 @@ class GateCoverage:
         Node.is_active = is_active  # type: ignore[assignment, method-assign]
 
     def stop(self) -> None:
-        """Restore the method."""
+        """Stop recording, and restore the original `Node.is_active`."""
         Node.is_active = self._original  # type: ignore[method-assign]
 
     @cached_property
     def _gates(self) -> list[Gate]:
-        found = find_gates(self._paths, Releases(PEP440))
-        return [gate for gate in found if gate.call == "is_active"]
+        gates = find_gates(self._paths, Releases(PEP440))
+        return [gate for gate in gates if gate.call == "is_active"]
 
     @property
     def count(self) -> int:

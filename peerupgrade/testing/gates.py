@@ -1,8 +1,8 @@
-"""Find every place in a program that depends on the acting version.
+"""Finds every place in a program's source that depends on the acting version.
 
-Found by syntax, without running anything: `is_active`, `on_acting`, `before`, `migration`, the
-`format` of a collection, and the revisions of a database schema that belong to a release. A version
-may be a constant of the same module or of one that is imported.
+The search only parses the source, and runs nothing. It finds `is_active`, `on_acting`, `before`,
+`migration`, the `format` of a collection, and the revisions of a database schema that belong to a
+release. A version may be a constant of the same module or of one that is imported.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class Problem(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """One place.
+    """One place in a program's source that depends on the acting version.
 
     Attributes:
-        path, line: where it is.
-        call: name of the method, or phase of a revision.
-        version: as it is written; "" if it has none, or if only running the program would tell.
-        problem: None if nothing is wrong.
+        call: The name of the method that is called, or the phase of a database revision.
+        version: The version as it is written; "" if there is none, or if only running the program
+            would tell.
+        problem: What is wrong with the gate; None if nothing is.
     """
 
     path: Path
@@ -54,13 +54,13 @@ class Gate:
 
 @dataclass(frozen=True, slots=True)
 class Releases:
-    """What is known of a program's versions; an empty text or tuple means nothing.
+    """The facts about a program's versions by which its gates are judged. Empty means unknown.
 
     Attributes:
-        scheme: how they are compared.
-        installed: the version that is being built.
-        lowest_supported: the oldest version that it can run beside.
-        known: all versions there are.
+        scheme: The rules by which versions are compared.
+        installed: The version that is being built.
+        lowest_supported: The oldest version that it can run beside.
+        known: All versions that exist.
     """
 
     scheme: Scheme
@@ -69,7 +69,7 @@ class Releases:
     known: tuple[str, ...] = ()
 
     def judge(self, gate: Gate) -> Problem | None:
-        """Return what is wrong with the version of a gate."""
+        """Return what is wrong with a gate, such as a version that is always active, or None."""
         if not gate.version or gate.problem is Problem.BREAKS:
             return gate.problem
         try:
@@ -93,11 +93,11 @@ class Releases:
 
 
 def find_gates(paths: Iterable[Path], releases: Releases) -> list[Gate]:
-    """Find and judge the gates in files and directories.
+    """Find the gates in Python files and directories, and note the problem of each, if any.
 
     Raises:
-        NotFoundError: a path does not exist.
-        ConfigError: a file is not valid Python.
+        NotFoundError: A path does not exist.
+        ConfigError: A file is not valid Python.
     """
     modules = {path: _parse(path) for path in sorted(set(_files(paths)))}
     constants: defaultdict[str, dict[Path, Mapping[str, str]]] = defaultdict(dict)
@@ -106,13 +106,13 @@ def find_gates(paths: Iterable[Path], releases: Releases) -> list[Gate]:
         module = module.parent if module.name == "__init__" else module
         constants[module.name][module] = _constants(tree)
     collections = {name for tree in modules.values() for name in _collections(tree)}
-    found = []
+    judged = []
     for path, tree in modules.items():
         gates = sorted(
             _Finder(path, tree, constants, collections).gates(), key=lambda gate: gate.line
         )
-        found += [replace(gate, problem=releases.judge(gate)) for gate in gates]
-    return found
+        judged += [replace(gate, problem=releases.judge(gate)) for gate in gates]
+    return judged
 
 
 def _files(paths: Iterable[Path]) -> Iterator[Path]:
@@ -123,8 +123,8 @@ def _files(paths: Iterable[Path]) -> Iterator[Path]:
             yield path
             continue
         for file in path.rglob("*.py"):
-            parts = file.relative_to(path).parts
-            if not any(part in _IGNORED or part.startswith(".") for part in parts):
+            segments = file.relative_to(path).parts
+            if not any(segment in _IGNORED or segment.startswith(".") for segment in segments):
                 yield file
 
 
@@ -136,22 +136,22 @@ def _parse(path: Path) -> ast.Module:
 
 
 def _constants(tree: ast.Module) -> Mapping[str, str]:
-    """Return the texts that a module assigns to names."""
-    found = {}
+    """Return the string constants that a module assigns at its top level, by name."""
+    texts = {}
     for statement in tree.body:
         match statement:
             case (
                 ast.Assign(targets=[ast.Name(name)], value=ast.Constant(str(text)))
                 | ast.AnnAssign(target=ast.Name(name), value=ast.Constant(str(text)))
             ):
-                found[name] = text
+                texts[name] = text
             case _:
                 pass
-    return found
+    return texts
 
 
 def _collections(tree: ast.Module) -> Iterator[str]:
-    """Yield the names and attributes that hold a collection."""
+    """Yield the names of the variables and attributes that are assigned a `collection(...)`."""
     for node in ast.walk(tree):
         match node:
             case (
@@ -170,12 +170,11 @@ def _name(target: ast.expr) -> str:
 
 
 class _Finder:
-    """Finds the gates of one module.
+    """Finds the gates in the syntax tree of one module.
 
-    Args:
-        path, tree: the module.
-        constants: those of all modules, by name and path.
-        collections: those of all modules, because a class may use what its base has made.
+    `constants` has the string constants of all modules, by module name and path. `collections` has
+    the names that hold a collection in any module, because a class may use one that its base class
+    has made.
     """
 
     def __init__(
@@ -198,7 +197,7 @@ class _Finder:
             self._learn(node)
 
     def gates(self) -> Iterator[Gate]:
-        """Yield the gates, in no order."""
+        """Yield the module's gates, in no particular order."""
         for call in ast.walk(self._tree):
             name = self._name(call) if isinstance(call, ast.Call) else None
             if name is None or not isinstance(call, ast.Call):
@@ -209,13 +208,13 @@ class _Finder:
                 yield Gate(self._path, call.lineno, name, version or "", problem)
         for node in ast.walk(self._tree):  # decorators without a call
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                for one in node.decorator_list:
-                    if isinstance(one, ast.Attribute) and one.attr == "on_acting":
-                        yield Gate(self._path, one.lineno, one.attr, "")
+                for decorator in node.decorator_list:
+                    if isinstance(decorator, ast.Attribute) and decorator.attr == "on_acting":
+                        yield Gate(self._path, decorator.lineno, decorator.attr, "")
         yield from self._revision()
 
     def _revision(self) -> Iterator[Gate]:
-        """Yield the revision that this module is, and what it must not do."""
+        """If the module is an Alembic revision, yield it and its operations that break old code."""
         release, phase = (self._texts.get(name, "") for name in ("release", "phase"))
         if "revision" not in self._texts or phase not in ("expand", "contract"):
             return
@@ -233,7 +232,7 @@ class _Finder:
         return None
 
     def _is_gate(self, name: str, call: ast.Call) -> bool:
-        """Tell the format of a collection from that of a text."""
+        """Return False for a call of `format` that is not on a collection, such as `str.format`."""
         if name != "format":
             return True
         assert isinstance(call.func, ast.Attribute)
@@ -246,7 +245,10 @@ class _Finder:
                 return False
 
     def _version(self, call: ast.Call) -> str | None:
-        """Return the first argument as text; "" if it is computed; None if there is none."""
+        """Return the version that a call has as its first argument.
+
+        Return "" if it is computed at run time, and None if the call has no positional argument.
+        """
         match call.args:
             case [ast.Constant(str(text)), *_]:
                 return text
@@ -262,49 +264,57 @@ class _Finder:
     def _learn(self, node: ast.AST) -> None:
         match node:
             case ast.ImportFrom(module=module, names=names, level=level):
-                parts = module.split(".") if module else []
-                source = self._imported(parts, level)
-                for one in names:
-                    self._modules[one.asname or one.name] = self._imported(
-                        [*parts, one.name], level
+                segments = module.split(".") if module else []
+                source = self._imported(segments, level)
+                for alias in names:
+                    self._modules[alias.asname or alias.name] = self._imported(
+                        [*segments, alias.name], level
                     )
-                    if one.name in source:
-                        self._texts[one.asname or one.name] = source[one.name]
+                    if alias.name in source:
+                        self._texts[alias.asname or alias.name] = source[alias.name]
             case ast.Import(names=names):
-                for one in names:
-                    self._modules[one.asname or one.name] = self._imported(one.name.split("."), 0)
+                for alias in names:
+                    self._modules[alias.asname or alias.name] = self._imported(
+                        alias.name.split("."), 0
+                    )
             case ast.Assign(targets=[target], value=value):
                 self._learn_assignment(target, value)
             case ast.AnnAssign(target=target, value=ast.expr() as value):
                 self._learn_assignment(target, value)
-            case ast.FunctionDef() if any(_is_cache(one) for one in node.decorator_list):
+            case ast.FunctionDef() if any(
+                _is_cache(decorator) for decorator in node.decorator_list
+            ):
                 self._keep(node)
 
-    def _imported(self, parts: Sequence[str], level: int) -> Mapping[str, str]:
-        """Return the constants of an imported module; none if several could be meant."""
+    def _imported(self, segments: Sequence[str], level: int) -> Mapping[str, str]:
+        """Return the string constants of an imported module; none if it is unknown or ambiguous."""
         directory = self._directory
         for _ in range(level - 1):
             directory = directory.parent
-        nearest = directory.joinpath(*parts)
+        nearest = directory.joinpath(*segments)
         named = self._constants.get(nearest.name, {})
         if level or nearest in named:
             return named.get(nearest, {})
-        found = [one for path, one in named.items() if path.parts[-len(parts) :] == tuple(parts)]
-        return found[0] if len(found) == 1 else {}
+        matches = [
+            texts
+            for path, texts in named.items()
+            if path.parts[-len(segments) :] == tuple(segments)
+        ]
+        return matches[0] if len(matches) == 1 else {}
 
     def _learn_assignment(self, target: ast.expr, value: ast.expr) -> None:
         if isinstance(value, ast.Attribute) and value.attr == "is_active":
             self._asked.add(_name(target))
         # A local variable lives for one call; an attribute or a constant of the module lives on.
         if isinstance(target, ast.Attribute) or any(
-            value is getattr(one, "value", None) for one in self._tree.body
+            value is getattr(statement, "value", None) for statement in self._tree.body
         ):
             self._keep(value)
 
     def _keep(self, node: ast.AST) -> None:
-        for one in ast.walk(node):
-            if isinstance(one, ast.Call) and self._name(one) == "is_active":
-                self._kept.add(id(one))
+        for child in ast.walk(node):
+            if isinstance(child, ast.Call) and self._name(child) == "is_active":
+                self._kept.add(id(child))
 
 
 def _is_cache(decorator: ast.expr) -> bool:

@@ -1,6 +1,7 @@
-"""The process in which the nodes of one installed release live; `environments` drives it.
+"""The child process in which a test runs the nodes of one release. `environments` controls it.
 
-It imports the release once, and forks for each upgrade, so that nothing of one remains in the next.
+It imports the release once, and forks for each upgrade, so that no state of one upgrade remains in
+the next.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from peerupgrade.testing.virtual_time import JumpingSelector, VirtualTimeLoop
 
 
 class _Store:
-    """The `memory.Server` of the test's process."""
+    """A proxy for the in-memory store, which lives in the test's process."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -72,7 +73,7 @@ class _Store:
 
 
 class _Clock(JumpingSelector):
-    """Waits for the test's process whenever the event loop has nothing to do."""
+    """A virtual clock that hands control to the test's process whenever the event loop is idle."""
 
     def __init__(self, rest: Callable[[float | None], float]) -> None:
         super().__init__()
@@ -83,7 +84,7 @@ class _Clock(JumpingSelector):
 
 
 class _Host:
-    """The nodes of one release during one upgrade."""
+    """Runs the nodes of one release during one test upgrade, on orders from the test's process."""
 
     def __init__(self, connection: Connection, release: Callable[..., Any], seed: int) -> None:
         self._connection = connection
@@ -95,12 +96,12 @@ class _Host:
         self._calls: set[asyncio.Task[None]] = set()
 
     def run(self) -> None:
-        """Follow orders until the upgrade ends."""
+        """Carry out the orders of the test's process until the upgrade ends."""
         asyncio.set_event_loop(self._loop)
         self._loop.run_forever()
 
     def _rest(self, next_at_s: float | None) -> float:
-        """Report that nothing is left to do now, and follow the next order; return the time."""
+        """Report to the test's process that we are idle, take its next order; return the time."""
         self._connection.send(("rests", next_at_s, self._shared))
         now_s, shared, order, details = self._connection.recv()
         if shared != self._shared:
@@ -139,19 +140,19 @@ class _Host:
     async def start(
         self, name: str, installed: str, disk: PersistedState | None, **settings: Any
     ) -> None:
-        """Start a node with the disk that it had in another process."""
+        """Start a node, with the saved state that it may have had in another release's process."""
         self._cluster.disks[name] = MemoryDisk(disk)
         await self._cluster.start(
             name, installed, lambda node: self._release(node, self._shared), **settings
         )
 
     async def stop(self, name: str) -> PersistedState:
-        """Stop a node, and return its disk."""
+        """Stop a node, and return its saved state."""
         await self._cluster.stop(name)
         return self._cluster.disks[name].state
 
     async def crash(self, name: str) -> PersistedState:
-        """Kill a node, and return its disk."""
+        """Kill a node, and return its saved state."""
         await self._cluster.crash(name)
         return self._cluster.disks[name].state
 
@@ -165,15 +166,15 @@ class _Host:
 
 
 def _portable(error: Exception) -> Exception:
-    """Return an error that the test's process can read, with the place where it was raised."""
+    """Return an error that the test's process can unpickle, with the traceback as a note."""
     known = type(error).__module__.partition(".")[0] in ("builtins", "peerupgrade")
-    found = error if known else RuntimeError(f"{type(error).__name__}: {error}")
-    found.add_note("".join(traceback.format_tb(error.__traceback__)))
-    return found
+    portable = error if known else RuntimeError(f"{type(error).__name__}: {error}")
+    portable.add_note("".join(traceback.format_tb(error.__traceback__)))
+    return portable
 
 
 def main() -> None:
-    """Import the release, and run one upgrade after the other."""
+    """Import the release under test, and run each upgrade that the test asks for in a fork."""
     connection = Connection(int(sys.argv[1]))
     module, _, function = sys.argv[2].partition(":")
     release = getattr(import_module(module), function)

@@ -69,7 +69,7 @@ class Cluster:
     async def start(
         self, name: str, installed: str = "", release: Release | None = None, **settings: Any
     ) -> Node:
-        """Start a node and wait until it operates.
+        """Start a node, and wait until the cluster has admitted it and it may serve.
 
         Args:
             name: The name of the node. A node that has run before continues with its disk.
@@ -79,8 +79,8 @@ class Cluster:
             settings: Further settings of the node.
 
         Raises:
-            ConfigError: a node of this name runs already.
-            RefusedError: the cluster does not admit it.
+            ConfigError: A node of this name runs already.
+            RefusedError: The cluster does not admit the node.
         """
         if name in self.nodes:
             raise ConfigError(f"node {name!r} runs already", hint="stop or crash it first")
@@ -135,7 +135,7 @@ class Cluster:
         The software stays as it is. The cluster then holds the version until `release_hold`.
 
         Raises:
-            RefusedError: something forbids it; the message lists the obstacles.
+            RefusedError: The downgrade is not allowed; the message lists the obstacles.
         """
         (node, *_) = self.nodes.values()
         request = RequestDowngrade(node.scheme.parse(version), _OPERATOR)
@@ -160,19 +160,22 @@ class Cluster:
             self._connections[name].cut()
 
     def reconnect(self, *names: str) -> None:
-        """Connect nodes again."""
+        """Restore the connection to the store for nodes that were cut off."""
         for name in names:
             self._connections[name].mend()
 
     async def advance(self, *, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
-        """Let time pass."""
+        """Let time pass. In virtual time, this takes almost no real time."""
         await asyncio.sleep(hours * 3600 + minutes * 60 + seconds)
 
     @asynccontextmanager
     async def connect(
         self, settings: Settings, _read_store: Callable[[], str] | None = None
     ) -> AsyncIterator[tuple[Ports, Sequence[RedisLink]]]:
-        """Connect a node that a program makes itself: `Node(settings, connect=cluster.connect)`."""
+        """Connect a node that your program creates itself to this in-memory cluster.
+
+        Pass the method to the node: `Node(settings, connect=cluster.connect)`.
+        """
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualTimeLoop) and self._standstill is not None:
             loop.watch(self._check_standstill)
@@ -197,12 +200,12 @@ class Cluster:
 
 
 def store_clock_ms() -> int:
-    """Return the time of the event loop as that of a store."""
+    """Return the event loop's time as Unix milliseconds, for the clock of the in-memory store."""
     return _EPOCH_MS + round(asyncio.get_running_loop().time() * 1000)
 
 
 class _LoopClock:
-    """`ports.Clock`: the event loop's."""
+    """A node's clock that reads the time of the event loop, which may be virtual."""
 
     def now_s(self) -> float:
         return asyncio.get_running_loop().time()

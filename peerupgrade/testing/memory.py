@@ -37,13 +37,13 @@ Receive: TypeAlias = Callable[[Broadcast], None]
 
 
 class MemoryCluster:
-    """A store, lock servers and pub/sub.
+    """An in-memory stand-in for a cluster's Redis servers: store, lock servers and pub/sub.
 
     Attributes:
-        state: contents of the store, including the lock of server 0.
-        identity: identity of the server process.
-        down: the store and its pub/sub do not answer.
-        locks_down: numbers of the other lock servers that do not answer.
+        state: The contents of the store, including the lock of server 0.
+        identity: The id of the simulated server process, which changes with each restart.
+        down: Whether the store and its pub/sub have stopped answering.
+        locks_down: The numbers of the other lock servers that do not answer.
     """
 
     def __init__(self, now_ms: Callable[[], int] = unix_ms) -> None:
@@ -75,19 +75,19 @@ class MemoryCluster:
     # --- faults -----------------------------------------------------------------------------------
 
     def restart(self) -> None:
-        """Restart the server process; all clients reconnect."""
+        """Simulate a restart of the store's server, which keeps its data. All clients reconnect."""
         self.identity = secrets.token_hex(20)
         self.down = False
         for receive, _ in self._subscribers:
             self._deliver(receive, Subscribed())
 
     def fail_over(self, replica: StoreState) -> None:
-        """Continue with the state of a replica, made by `state.copy()`; later writes are lost."""
+        """Fail over to a replica, made earlier by `state.copy()`, and lose all later writes."""
         self.state = replica.copy()
         self.restart()
 
     def wipe(self) -> None:
-        """Delete all keys; the server process continues."""
+        """Delete all contents of the store without restarting its server, as FLUSHALL does."""
         self.state = StoreState()
         self._partitions.clear()
 
@@ -142,11 +142,11 @@ class MemoryCluster:
 
 
 class Server(Protocol):
-    """What connections need of a `MemoryCluster`."""
+    """The interface through which in-memory connections use a `MemoryCluster` or its proxy."""
 
     @property
     def down(self) -> bool:
-        """True while nothing answers."""
+        """True while the store does not answer."""
         ...
 
     @property
@@ -167,16 +167,12 @@ class Server(Protocol):
         ...
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Start to listen, and return what ends it."""
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes."""
         ...
 
 
 class MemoryConnection:
-    """The connections of one node to a `MemoryCluster`, which can be cut.
-
-    Args:
-        cluster: the servers.
-    """
+    """One node's connection to the in-memory store, which a test can cut and restore."""
 
     def __init__(self, cluster: MemoryCluster) -> None:
         self._cluster = cluster
@@ -194,11 +190,11 @@ class MemoryConnection:
         return self._cluster.state
 
     def cut(self) -> None:
-        """Lose all requests and messages from now on."""
+        """Cut the node off from the store: all its requests and messages are lost from now on."""
         self._is_cut = True
 
     def mend(self) -> None:
-        """Connect again."""
+        """Restore the connection after `cut`, and tell the subscribers that it is back."""
         self._is_cut = False
         for receive in self._subscribers:
             asyncio.get_running_loop().call_soon(receive, Subscribed())
@@ -219,7 +215,7 @@ class MemoryConnection:
             self._cluster.publish(messages)
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Start to listen, and return what ends it."""
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes."""
 
         def receive_unless_cut(message: Broadcast) -> None:
             if not self._is_cut:
@@ -236,24 +232,24 @@ class MemoryConnection:
 
 
 class MemoryStore:
-    """`ports.Store` of a `MemoryCluster`."""
+    """A node's access to the in-memory store of a test. It implements `ports.Store`."""
 
     def __init__(self, cluster: Server) -> None:
         self._cluster = cluster
 
     async def call(self, request: Request) -> Reply:
-        """Execute a request."""
+        """Execute a request on the in-memory store, and return its reply."""
         return self._cluster.execute(request)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Send a message on the members' channel."""
+        """Publish a member's acknowledgement to the master."""
         self._cluster.publish([message])
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the history, newest first; each has an `id`.
+        """Return the newest `count` entries of the cluster's history, newest first, with ids.
 
         Raises:
-            UnavailableError: the store is down.
+            UnavailableError: The store is down.
         """
         if self._cluster.down:
             raise UnavailableError("cannot read the history: the store is down")
@@ -261,18 +257,18 @@ class MemoryStore:
         return [{"id": f"{number}-0", **entry} for number, entry in islice(numbered, count)]
 
     async def read_notes(self, book: str) -> dict[str, str]:
-        """Return what masters have noted for each other.
+        """Return a named set of notes that nodes keep in the store, such as sent notifications.
 
         Raises:
-            UnavailableError: the store is down.
+            UnavailableError: The store is down.
         """
         return dict(self._notes(book))
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
-        """Change what `read_notes` returns; an empty text removes an entry.
+        """Add or change entries in a named set of notes. An empty text removes an entry.
 
         Raises:
-            UnavailableError: the store is down.
+            UnavailableError: The store is down.
         """
         notes = self._notes(book)
         notes |= changes
@@ -293,7 +289,7 @@ class MemoryStore:
 
 
 class MemoryLockServer:
-    """`ports.LockServer` of a `MemoryCluster`."""
+    """An in-memory server for the master's lock. It implements `ports.LockServer`."""
 
     def __init__(self, cluster: Server, index: int) -> None:
         self._cluster = cluster
@@ -301,7 +297,7 @@ class MemoryLockServer:
         self.failure: Failed | None = None
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Execute a request."""
+        """Grant, extend or release the master's lock, and return the reply."""
         reply = self._cluster.execute_lock(self._index, request)
         self.failure = None if reply.answered else Failed("the lock server is down")
         return reply
@@ -311,7 +307,7 @@ class MemoryLockServer:
 
 
 class MemoryBus:
-    """`ports.Bus` of a `MemoryCluster`."""
+    """A node's access to the broadcasts of the in-memory store. It implements `ports.Bus`."""
 
     def __init__(self, cluster: Server) -> None:
         self.failure: Failed | None = None
@@ -328,11 +324,11 @@ class MemoryBus:
 
 
 class MemoryDisk:
-    """`ports.Disk` that survives a restart of the node, but not of the process.
+    """An in-memory disk for a node's state. It survives a restart of the node within a test.
 
     Attributes:
-        state: last saved state.
-        full: saving fails.
+        state: The last saved state.
+        full: Whether saving fails, as on a full disk.
     """
 
     def __init__(self, state: PersistedState | None = None) -> None:
@@ -344,10 +340,10 @@ class MemoryDisk:
         return self.state
 
     def save(self, state: PersistedState) -> None:
-        """Keep the state.
+        """Keep the node's state in memory.
 
         Raises:
-            OSError: the disk is full.
+            OSError: The disk is full.
         """
         if self.full:
             raise OSError(errno.ENOSPC, "No space left on device")

@@ -1,4 +1,4 @@
-"""The pytest plug-in: a fixture `cluster`, asynchronous tests with it, and `--gate-coverage`.
+"""The pytest plug-in, with the fixture `cluster`, support for async tests, and `--gate-coverage`.
 
 pytest loads this module in every project where peerupgrade is installed, so it imports the rest
 only when a test asks for it. It uses nothing that pytest 6 lacks, such as the stash.
@@ -57,7 +57,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option."""
+    """Add the option `--gate-coverage` to pytest."""
     parser.getgroup("peerupgrade").addoption(
         "--gate-coverage",
         action="append",
@@ -68,7 +68,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Begin to count."""
+    """Start recording the answers of gates, if `--gate-coverage` is given."""
     paths = config.getoption("--gate-coverage")
     if paths:
         from peerupgrade.testing.gate_coverage import GateCoverage
@@ -79,18 +79,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class _CoverageReport:
-    """Hooks that only a run with `--gate-coverage` has."""
+    """The pytest hooks that report the result of `--gate-coverage`."""
 
     def __init__(self, coverage: GateCoverage) -> None:
         self._coverage = coverage
 
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
-        """Fail if a gate is left."""
+        """Fail the test run if a gate was not seen both open and closed."""
         if exitstatus == pytest.ExitCode.OK and self._coverage.missing():
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Name what is left."""
+        """List the gates that were not seen both open and closed."""
         missing, count = self._coverage.missing(), self._coverage.count
         terminalreporter.section("gate coverage")
         terminalreporter.write_line(f"{count - len(missing)} of {count} gates")

@@ -1,7 +1,7 @@
-"""Revisions of a database schema that belong to an upgrade; see `peerupgrade.integrations.alembic`.
+"""Finds operations in an Alembic revision that would break programs of the previous release.
 
 A program of the previous release works on the expanded schema, so an expansion must not take away
-or restrict anything.
+or restrict anything. See `peerupgrade.integrations.alembic`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _SQL = re.compile(
 
 
 def breaking_operations(tree: ast.Module) -> Iterator[tuple[int, str]]:
-    """Yield line and name of each operation in `upgrade` that older programs would notice."""
+    """Yield the line and name of each schema change in a revision that breaks older programs."""
     for function in tree.body:
         if isinstance(function, ast.FunctionDef) and function.name == "upgrade":
             for call in ast.walk(function):
@@ -36,15 +36,15 @@ def _breaks(name: str, call: ast.Call) -> bool:
     match name:
         case "alter_column":
             return any(
-                one in options and (value is None or _is(options[one], value))
-                for one, value in _RESTRICTING.items()
+                option in options and (value is None or _is(options[option], value))
+                for option, value in _RESTRICTING.items()
             )
         case "add_column":  # programs that do not know a required column cannot insert rows
-            return any(_is_required(one) for one in call.args)
+            return any(_is_required(argument) for argument in call.args)
         case "execute":
             return any(
-                isinstance(one, ast.Constant) and _SQL.search(str(one.value)) is not None
-                for one in ast.walk(call)
+                isinstance(child, ast.Constant) and _SQL.search(str(child.value)) is not None
+                for child in ast.walk(call)
             )
         case _:
             return name in _REMOVING

@@ -44,11 +44,11 @@ _END_BY_TIME = (
 
 
 class StandstillError(AssertionError):
-    """A test waits, and nothing can end its wait."""
+    """Raised when a test waits for something that can no longer happen."""
 
 
 class Standstill:
-    """Watches one cluster."""
+    """Watches a test cluster, and fails the test if it waits for something that cannot happen."""
 
     def __init__(self, store: MemoryCluster, nodes: Mapping[str, Node]) -> None:
         self._store, self._nodes = store, nodes
@@ -56,7 +56,9 @@ class Standstill:
         self._since_s = self._since_real_s = self._look_at_s = 0.0
 
     def check(self, loop: VirtualTimeLoop, patience_s: float) -> None:
-        """Look at the cluster before the clock jumps; `patience_s` is in real time.
+        """Check whether the test is stuck. Call this before each jump of the virtual clock.
+
+        `patience_s` is the real time for which nothing must have changed.
 
         Raises:
             StandstillError: The test waits in vain.
@@ -66,7 +68,7 @@ class Standstill:
             return
         self._look_at_s = now_s + _LOOK_S
         frames = list(_awaiting(loop.main))
-        waits_for_node = any(one.f_globals is vars(conditions) for one in frames)
+        waits_for_node = any(frame.f_globals is vars(conditions) for frame in frames)
         slept_s = None if waits_for_node else loop.last_long_timer_s
         seen = (loop.main, slept_s, _progress(self._store.state))
         if seen != self._seen:
@@ -92,7 +94,7 @@ class Standstill:
             f" {passed_s / 3600:.0f} hours of virtual time, and the cluster acts at"
             f" {(record and record.acting) or 'no version yet'}."
         )
-        yield from (f"- {one.evidence}. To do: {one.remedy}" for one in blockers)
+        yield from (f"- {blocker.evidence}. To do: {blocker.remedy}" for blocker in blockers)
         if self._store.down:
             yield "- The store is down."
         for name, node in self._nodes.items():
@@ -100,18 +102,18 @@ class Standstill:
                 yield f"- {name} cannot use the store: {failure}"
         if not blockers:
             yield "No upgrade is in progress. Check the version for which the test waits."
-        own = [one for one in frames if not _is_library(one)]
+        own = [frame for frame in frames if not _is_library(frame)]
         yield "The test waits here:"
-        stack = traceback.StackSummary.extract((one, one.f_lineno) for one in own)
+        stack = traceback.StackSummary.extract((frame, frame.f_lineno) for frame in own)
         yield "".join(stack.format()).rstrip()
         yield "If the wait is meant to be that long, set `cluster.patience_s = None`."
 
 
 def _progress(state: StoreState) -> object:
-    """Return what changes with every step of an upgrade and every write, but not with a lease."""
-    stamps = [(one.last_stamp, len(one.documents)) for one in state.collections.values()]
-    steps = [(one.checkpoint, one.done, one.finished) for one in state.steps.values()]
-    return state.record, state.members_revision, stamps, steps
+    """Return a value that changes with each write and upgrade phase, but not with a lease."""
+    stamps = [(data.last_stamp, len(data.documents)) for data in state.collections.values()]
+    hooks = [(hook.checkpoint, hook.done, hook.finished) for hook in state.steps.values()]
+    return state.record, state.members_revision, stamps, hooks
 
 
 def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
@@ -121,11 +123,14 @@ def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
     ends_ms = [state.quarantine_until_ms]
     ends_ms += [record.bake.ends_at_ms] if record.bake is not None else []
     ends_ms += [record.hold.until_ms] if record.hold is not None else []
-    return max(ends_ms) > state.now_ms or any(one.code in _END_BY_TIME for one in blockers)
+    return max(ends_ms) > state.now_ms or any(blocker.code in _END_BY_TIME for blocker in blockers)
 
 
 def _awaiting(task: asyncio.Task[Any]) -> Iterator[FrameType]:
-    """Yield the frames of a suspended task, outermost first. `get_stack` has only the first."""
+    """Yield the stack frames of a suspended task, outermost first.
+
+    `Task.get_stack` would return only the first of them.
+    """
     awaited: Any = task.get_coro()
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         yield frame

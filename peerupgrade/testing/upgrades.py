@@ -1,4 +1,4 @@
-"""Rolling upgrades of an application, in orders that a seed draws."""
+"""Tests an application through rolling upgrades whose events happen in a seeded random order."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def rolling(  # noqa: PLR0913 - all are keywords
     downgrades: bool = False,
     changes: Sequence[str] = (),
 ) -> Callable[[Operation], Callable[[], None]]:
-    """Decorator: run an operation again and again while a cluster is upgraded.
+    """Decorator: make a test that repeats an operation while a cluster is upgraded at random.
 
         @rolling(old=release_1, new=release_2)
         async def test_notes_survive(program, shared, rng):
@@ -84,21 +84,21 @@ def rolling(  # noqa: PLR0913 - all are keywords
     In the end every node has the new release, and the operation runs once more on each.
 
     Args:
-        old: the release before the upgrade: `old(node, shared)` returns a program. For a release in
-            an environment of its own, see `Installed`.
-        new: the release after it.
-        nodes: size of the cluster.
-        seeds: number of upgrades to run, each with another order of events.
-        first_seed: seed of the first upgrade. Use it to repeat a failure.
-        moves: number of events in each upgrade.
-        downgrades: halfway, the upgrade is completed, and an operator tries to lower the acting
-            version again and to put the old release back.
-        changes: The setting of the new release. The old one lacks the last change. Without it, the
-            releases are 1.0 and 2.0.
+        old: The release before the upgrade, as a function `old(node, shared)` that returns a
+            program. For a release in an environment of its own, see `Installed`.
+        new: The release after the upgrade.
+        nodes: The size of the cluster.
+        seeds: The number of upgrades to run, each with another order of events.
+        first_seed: The seed of the first upgrade. Use it to repeat a failure.
+        moves: The number of events in each upgrade.
+        downgrades: Whether to complete the upgrade halfway through, and then let an operator try to
+            lower the acting version again and to put the old release back.
+        changes: The setting `changes` of the new release. The old release lacks the last change.
+            Without it, the releases are 1.0 and 2.0.
 
     Returns:
-        A test without parameters. A failure has notes: its seed, and the shortest story that still
-        fails.
+        A test without parameters. A failure has notes: its seed, and the shortest sequence of
+        events that still fails.
     """
 
     def decorate(operation: Operation) -> Callable[[], None]:
@@ -142,7 +142,7 @@ def _run(
     make_cluster: Callable[[dict[str, Any]], Cluster | InstalledCluster],
     moves: Sequence[_Move],
 ) -> Exception | None:
-    """Play one upgrade, and return what has failed."""
+    """Run one test upgrade with the given events; return its error, or None if it passes."""
 
     async def play() -> Exception | None:
         shared: dict[str, Any] = {}
@@ -172,8 +172,10 @@ class _Upgrade:
         self._operation = operation
         self._shared = shared
         old, new = (
-            one if isinstance(one, Installed) else lambda node, one=one: one(node, shared)
-            for one in releases
+            release
+            if isinstance(release, Installed)
+            else lambda node, release=release: release(node, shared)
+            for release in releases
         )
         self._old, self._new = ("0", *changes)[-2:] if changes else ("1.0", "2.0")
         self._releases = {self._old: old, self._new: new}
@@ -208,8 +210,8 @@ class _Upgrade:
 
     def _blockers(self) -> str:
         state = self.cluster.store.snapshot()
-        found = find_blockers(state, state.now_ms)
-        return "; ".join(one.evidence for one in found) or "see the log"
+        blockers = find_blockers(state, state.now_ms)
+        return "; ".join(blocker.evidence for blocker in blockers) or "see the log"
 
     async def _do(self, move: _Move) -> None:
         name, installed = move.node, self._installed[move.node]
@@ -260,14 +262,14 @@ def _shortest_error(
     error: Exception,
     seed: int,
 ) -> Exception:
-    """Return the error of the shortest upgrade that fails alike, with that upgrade as a note."""
+    """Shrink a failing upgrade to the fewest events; return its error, with them as a note."""
 
     def fails(fewer: list[_Move]) -> bool:
         nonlocal error
-        found = play(fewer)
-        if found is not None and type(found) is type(error):
-            error = found
-        return error is found
+        failure = play(fewer)
+        if failure is not None and type(failure) is type(error):
+            error = failure
+        return error is failure
 
     shortest = shortest_failure(moves, fails, _REPLAYS_MAX)
     story = [f"{number}. {move}" for number, move in enumerate(shortest, 1)]

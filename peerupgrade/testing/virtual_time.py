@@ -14,12 +14,13 @@ _OWN_FILES = 1  # by which threads wake the loop
 
 
 class JumpingSelector(selectors.DefaultSelector):
-    """Tells the loop that the time has passed which it wanted to wait.
+    """A selector that gives its event loop virtual time, by moving a clock instead of waiting.
 
     Attributes:
-        now_s: the loop's clock.
-        threads: calls that run in threads; the clock stands still until they end.
-        before_jump: are called before the clock jumps; what they raise ends the loop.
+        now_s: The loop's clock.
+        threads: The number of calls that run in threads. The clock stands still until they end.
+        before_jump: Functions that are called before the clock jumps. An error from one ends the
+            loop.
     """
 
     now_s = 0.0
@@ -27,20 +28,23 @@ class JumpingSelector(selectors.DefaultSelector):
     before_jump: tuple[Callable[[], None], ...] = ()
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Return what is ready; if nothing is, jump to the next timer."""
-        found = super().select(0)
-        if found or (timeout is not None and timeout <= 0):
-            return found
+        """Return the files that are ready. If none is, move the clock to the next timer."""
+        ready = super().select(0)
+        if ready or (timeout is not None and timeout <= 0):
+            return ready
         if self.threads:
             return super().select(_IO_S)
         if len(self.get_map()) > _OWN_FILES:
-            found = super().select(timeout if timeout is None else _IO_S)
-        if not found:
+            ready = super().select(timeout if timeout is None else _IO_S)
+        if not ready:
             self.rest(timeout)
-        return found
+        return ready
 
     def rest(self, timeout_s: float | None) -> None:
-        """Let time pass in which nothing happens; None: nothing ever will."""
+        """Move the virtual clock forward by the time that the event loop wants to sleep.
+
+        None means that no timer is left. The test could never continue, so this raises an error.
+        """
         if timeout_s is None:
             raise RuntimeError("the test waits for something that can never happen")
         for check in self.before_jump:
@@ -49,12 +53,12 @@ class JumpingSelector(selectors.DefaultSelector):
 
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
-    """`asyncio.sleep(3600)` returns at once here, and an hour has passed.
+    """An event loop with virtual time: `asyncio.sleep(3600)` returns at once, an hour later.
 
     Use it as `asyncio.Runner(loop_factory=VirtualTimeLoop)`.
 
     Args:
-        selector: its clock. Default: one of its own.
+        selector: The selector that keeps the clock. By default the loop makes its own.
 
     Attributes:
         main: The task for which the loop runs, such as a test.
@@ -77,18 +81,22 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Any = None
     ) -> asyncio.TimerHandle:
-        """Set a timer, and remember it if it is a long one."""
+        """Set a timer, and track it if it lasts a minute or more, for the check for stuck tests."""
         timer, now_s = super().call_at(when, callback, *args, context=context), self.time()
         if when >= now_s + _LONG_S:
             self.last_long_timer_s = now_s
             if len(self._long_timers).bit_count() == 1:  # seldom enough for many timers
-                self._long_timers = [one for one in self._long_timers if self._is_pending(one[1])]
+                self._long_timers = [
+                    entry for entry in self._long_timers if self._is_pending(entry[1])
+                ]
             self._long_timers.append((now_s, timer))
         return timer
 
     def has_long_timer(self, *, set_before_s: float) -> bool:
         """True if a timer of a minute or longer that was set before this time has yet to fire."""
-        return any(at_s < set_before_s and self._is_pending(one) for at_s, one in self._long_timers)
+        return any(
+            at_s < set_before_s and self._is_pending(timer) for at_s, timer in self._long_timers
+        )
 
     def _is_pending(self, timer: asyncio.TimerHandle) -> bool:
         return not timer.cancelled() and self.time() < timer.when() < inf
@@ -116,7 +124,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return future
 
     async def shutdown_default_executor(self, *args: Any) -> None:
-        """Wait for the threads."""
+        """Wait for the executor's threads to end. Virtual time stands still meanwhile."""
         self._jumping.threads += 1
         try:
             await super().shutdown_default_executor(*args)
