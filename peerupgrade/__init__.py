@@ -1,8 +1,10 @@
 """Rolling upgrades that finish by themselves: one acting version for the whole cluster.
 
-async with Node(Settings(name="a", installed="2.0", store="redis://...")) as node:
-if node.is_active("2.0"):
-...
+For example:
+
+    async with Node(Settings(name="a", installed="2.0", store="redis://...")) as node:
+        if node.is_active("2.0"):
+            ...
 
 PYTEST_DONT_REWRITE: without this word, pytest warns if Alembic has imported the package before it.
 """

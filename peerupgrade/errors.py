@@ -23,7 +23,7 @@ class ExitCode(IntEnum):
     meaning: str
 
     def __new__(cls, value: int, meaning: str) -> Self:
-        """Create a member. It compares equal to its number."""
+        """Create an enum member that compares equal to its number and carries its meaning."""
         member = int.__new__(cls, value)
         member._value_ = value
         member.meaning = meaning
@@ -56,7 +56,7 @@ class PeerUpgradeError(Exception):
 
     @property
     def message(self) -> str:
-        """What is wrong, without the hint; wrong values that it quotes may contain secrets."""
+        """The description of the problem without the hint, with any secrets in it masked."""
         return masked(super().__str__())
 
     def __str__(self) -> str:
@@ -138,7 +138,7 @@ class UnknownMemberError(NotFoundError, KeyError):
 
     @property
     def message(self) -> str:
-        """What is wrong, without the hint."""
+        """The description of the problem, without the hint."""
         return masked(f"there is no member {self.args[0]!r}")
 
 
@@ -175,7 +175,7 @@ class DataError(PeerUpgradeError):
 
 
 class FrameFault(Described):
-    """Why bytes from the network were refused."""
+    """The reasons for which a node refuses a gossip packet from the network."""
 
     TOO_SHORT = "too_short", "It is truncated."
     TOO_LARGE = "too_large", "It exceeds the maximum size."

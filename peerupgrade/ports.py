@@ -1,4 +1,4 @@
-"""Protocols of everything that a node needs from outside.
+"""The interfaces through which a node uses the outside world: store, locks, network, disk, clock.
 
 Each has an implementation for real servers and one in memory. `tests/contract` checks that both
 behave alike.
@@ -22,47 +22,49 @@ from peerupgrade.errors import FrameFault
 
 
 class Store(Protocol):
-    """The shared storage area."""
+    """The store that all nodes share, which holds the cluster's state and the shared data."""
 
     async def call(self, request: Request) -> Reply:
-        """Send a request, at most once.
+        """Send a request to the store, at most once, and return its reply.
 
         Returns:
-            The reply, or `Failed` if there was none: the request may have been executed.
+            The reply, or `Failed` if there was none. The request may still have been executed then.
 
         Raises:
-            ConfigError: the settings are wrong, for example the password.
+            ConfigError: The settings are wrong, for example the password.
         """
         ...
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Send a message on the members' channel, without waiting. It may be lost."""
+        """Publish a member's acknowledgement to the master, without waiting. It may be lost."""
         ...
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the history, newest first; each has an `id`.
+        """Return the newest `count` entries of the cluster's history, newest first, with ids.
 
         Raises:
-            UnavailableError: no answer.
+            UnavailableError: The store does not answer.
         """
         ...
 
     async def read_notes(self, book: str) -> dict[str, str]:
-        """Return what masters have noted for each other.
+        """Return a named set of notes that nodes keep in the store, such as sent notifications.
 
         Args:
-            book: `told`, what notifications have told; `raises`, the times of the latest raises.
+            book: The name of the set: `told` or `told-url` for the notifications that were sent,
+                `raises` for the timings of the latest raises, or `commands` for the commands that
+                agents cannot run.
 
         Raises:
-            UnavailableError: no answer.
+            UnavailableError: The store does not answer.
         """
         ...
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
-        """Change what `read_notes` returns; an empty text removes an entry.
+        """Add or change entries in a named set of notes. An empty text removes an entry.
 
         Raises:
-            UnavailableError: no answer.
+            UnavailableError: The store does not answer.
         """
         ...
 
@@ -76,16 +78,19 @@ class Store(Protocol):
 
 
 class LockServer(Protocol):
-    """One independent lock server.
+    """One of the independent servers that elect the master, by granting a lock to one node.
 
     Attributes:
-        failure: why the last request was not answered; None if it was.
+        failure: Why the last request was not answered; None if it was.
     """
 
     failure: Failed | None
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Send a request, at most once. `answered` is False if there was no reply in time."""
+        """Ask the server once to grant, extend or release the master's lock.
+
+        The reply's `answered` is False if the server did not answer in time.
+        """
         ...
 
     async def aclose(self) -> None:
@@ -94,30 +99,32 @@ class LockServer(Protocol):
 
 
 class Bus(Protocol):
-    """Pub/sub of the store."""
+    """The store's pub/sub, by which nodes hear about changes of the cluster."""
 
     @property
     def failure(self) -> Failed | None:
-        """Why the record's channel is not subscribed now; None if it is."""
+        """The reason why the node receives no broadcasts now, or None while it receives them."""
         ...
 
     @property
     def failing_s(self) -> float:
-        """How long it has not been subscribed; 0 if it is."""
+        """The seconds for which the subscription has been broken, or 0 while it works."""
         ...
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
-        """Receive messages until cancelled; reconnect when necessary.
+        """Receive the cluster's broadcasts until cancelled, and reconnect when necessary.
 
         Args:
-            receive: called with each message, and with `Subscribed` after each (re)subscription.
-            members: subscribe to the members' channel instead of the record's.
+            receive: The function to call with each message, and with `Subscribed` after each
+                subscription.
+            members: Whether to follow the changes of members instead of those of the cluster
+                record.
         """
         ...
 
 
 class SendFault(StrEnum):
-    """Why a packet was not sent."""
+    """The reasons for which a gossip packet could not be sent."""
 
     NO_ADDRESS = "no_address"  # the target is not HOST:PORT with an IP address
     NO_ROUTE = "no_route"  # the machine has no route to the target
@@ -129,7 +136,7 @@ class SendFault(StrEnum):
 
 @dataclass(slots=True)
 class Traffic:
-    """Packet counters of a transport since it was made."""
+    """Counts the gossip packets that a node has sent, received and dropped since its start."""
 
     sent: int = 0
     sent_bytes: int = 0  # of frames, without the headers of the network
@@ -139,7 +146,7 @@ class Traffic:
 
 
 class Transport(Protocol):
-    """Packets between nodes. They may be lost, duplicated, delayed or reordered."""
+    """Carries gossip packets between nodes. They may be lost, duplicated, delayed or reordered."""
 
     @property
     def address(self) -> str:
@@ -148,24 +155,24 @@ class Transport(Protocol):
 
     @property
     def traffic(self) -> Traffic:
-        """Packet counters."""
+        """The counters of packets that were sent, received and dropped."""
         ...
 
     async def start(self, receive: Callable[[Packet, str], None]) -> None:
-        """Start receiving; a second call replaces `receive`.
+        """Start receiving gossip packets. A second call only replaces `receive`.
 
         Args:
-            receive: called with each packet and the `host:port` that it came from, which may be a
-                port that does not listen.
+            receive: The function to call with each packet and the `host:port` that it came from,
+                which may be a port on which nothing listens.
         """
         ...
 
     def send(self, to: str, packet: Packet) -> None:
-        """Send without waiting; count packets that cannot be sent.
+        """Send a gossip packet without waiting. A failure is counted instead of raised.
 
         Args:
-            to: `host:port` with an IP address.
-            packet: if it has more message than fit, the last ones are left out.
+            to: A `host:port` with an IP address.
+            packet: The packet. If it has more news than fit, the last ones are left out.
         """
         ...
 
@@ -175,21 +182,21 @@ class Transport(Protocol):
 
 
 class Disk(Protocol):
-    """Persisted state of one node."""
+    """The place where one node saves the state that must survive its restart."""
 
     def load(self) -> PersistedState:
         """Return the last saved state, or an empty one.
 
         Raises:
-            DataError: the saved state cannot be read.
+            DataError: The saved state cannot be read.
         """
         ...
 
     def save(self, state: PersistedState) -> None:
-        """Save durably: on return, the state survives a crash of the machine.
+        """Save the node's state durably: on return, it survives a crash of the machine.
 
         Raises:
-            OSError: it could not be written.
+            OSError: The state could not be written.
         """
         ...
 

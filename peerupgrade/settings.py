@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     _Directory: TypeAlias = str | Path
     _Names: TypeAlias = Sequence[str]
 else:
-    _Directory = str  # as which it is kept
+    _Directory = str  # at run time, a `Path` is converted to a string
     _Names = tuple[str, ...]
 
 _VersionScheme: TypeAlias = Literal["pep440", "semver", "calver", "debian", "list"]
@@ -50,13 +50,19 @@ _Labels: TypeAlias = Annotated[Mapping[_Shown, _Shown], Meta(max_length=32, titl
 
 
 class _NoChanges(tuple[str, ...]):
-    """The default of `changes`. It differs from an empty list, with which a project begins."""
+    """The default of the setting `changes`, which must differ from an explicitly empty list.
+
+    A new project begins with an empty list of changes.
+    """
 
     __slots__ = ()
 
 
 class _NoSeconds(float):
-    """The default of `bake_s`. It differs from a given 0, which an ephemeral node keeps."""
+    """The default of the setting `bake_s`, which must differ from an explicit 0.
+
+    An ephemeral node replaces the default by a longer time, but keeps an explicit 0.
+    """
 
 
 _NO_CHANGES, _NO_SECONDS = _NoChanges(), _NoSeconds()
@@ -334,7 +340,8 @@ class Settings:
         """Check all settings.
 
         Raises:
-            ConfigError: names the setting, its value and the allowed ones.
+            ConfigError: A value is not allowed. The message names the setting, its value and the
+                allowed values.
         """
         if isinstance(self.state_dir, Path):
             object.__setattr__(self, "state_dir", str(self.state_dir))
@@ -377,16 +384,16 @@ class Settings:
 
     @property
     def has_changes(self) -> bool:
-        """True if the versions are the names in `changes`, even if there is none yet."""
+        """True if the node uses named `changes` instead of version numbers, even an empty list."""
         return not isinstance(self.changes, _NoChanges)
 
     @property
     def shown_labels(self) -> dict[str, str]:
-        """The labels that other nodes see. The build is one of them."""
+        """The labels that other nodes see, including a label `build` if that setting is given."""
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
 
     def _missing(self) -> Iterator[ConfigError]:
-        """Yield an error for each setting that is needed, also because of others, and not given."""
+        """Yield an error for each missing setting, including those that other settings require."""
         if not (self.name or self.ephemeral):
             yield ConfigError("the node has no name", hint='give name="n1"')
         if not (self.installed or self.has_changes):
@@ -433,7 +440,7 @@ class Settings:
             )
 
     def _make_ephemeral(self) -> None:
-        """Apply the defaults of an ephemeral node, and refuse what contradicts them."""
+        """Apply the defaults for a node in a short-lived container, and refuse `on_stop=stay`."""
         if self.on_stop == "stay":
             raise ConfigError(
                 "on_stop is stay, but an ephemeral node never returns", hint="remove on_stop"
@@ -469,7 +476,11 @@ class Settings:
 
 
 class WorkerSettings(Settings):
-    """Settings of a worker process, which its server replaces soon after it has ended (R52)."""
+    """The settings of a worker process, which its server replaces soon after it has ended.
+
+    Such a node stays a member for a while after its stop, so that the acting version does not rise
+    before its replacement has joined (R52).
+    """
 
     __slots__ = ()
 
@@ -479,15 +490,16 @@ DECLARED = declarations(Settings)
 
 @cache
 def _warn(text: str) -> None:
-    """Warn once, however often the settings are read."""
+    """Log a warning only once, however often the settings are read."""
     _log.warning(text)
 
 
 def check_name(what: str, value: str) -> None:
-    """Check a name that becomes part of keys and paths.
+    """Check that a name, such as a node's, is safe to use in Redis keys and file paths.
 
     Raises:
-        ConfigError: names the setting, its value and the allowed ones.
+        ConfigError: A value is not allowed. The message names the setting, its value and the
+            allowed values.
     """
     if not isinstance(value, str):
         raise ConfigError(f"{what} {value!r:.100} is not text", hint="write it in quotes")
@@ -504,7 +516,7 @@ def split_address(address: str) -> tuple[str, int]:
     """Split `host:port`.
 
     Raises:
-        ConfigError: it does not have this form.
+        ConfigError: The address does not have this form.
     """
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
