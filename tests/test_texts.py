@@ -98,7 +98,7 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
         if {"read_text", "read_bytes"} & set(reads(ast.parse((root / place).read_text())))
     }
     of_kernel = {"agent/commands/descendants.py", "agent/upgrading/reboots.py", "api/discovery.py"}
-    of_python = {"agent/steps/packages.py", "testing/gates.py"}
+    of_python = {"agent/steps/packages.py", "runtime/on_demand.py", "testing/gates.py"}
     of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
     assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}
 

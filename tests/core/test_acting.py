@@ -326,5 +326,5 @@ def test_a_stopped_member_is_not_to_be_started_with_a_release_that_would_be_refu
     installed, action
 ):
     stopped = member("b", installed, membership=MembershipState.AWAY)
-    blockers = all_blockers(snapshot(record("2.0"), member("a", "2.0"), stopped), 1_000_000)
+    blockers = all_blockers(snapshot(record("2.0"), member("a", "3.0"), stopped), 1_000_000)
     assert [blocker.action for blocker in blockers if blocker.code == "away"] == [action]
