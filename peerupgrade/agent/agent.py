@@ -340,9 +340,9 @@ class Agent:
         stack.callback(alive.cancel)
 
     async def _with_installed(self) -> Settings:
-        """End the steps that an earlier agent left running, then read the installed version.
+        """Return a copy of the settings with the installed version filled in.
 
-        The result is a copy of the settings with that version.
+        Upgrade steps that an earlier agent left running are ended before the version is read.
         """
         directory = state_directory(self.settings)
         if not self.settings.ephemeral:
@@ -400,7 +400,8 @@ class Agent:
     async def _check_running(self, read_running: Callable[[], Awaitable[str]]) -> None:
         """Raise `ConfigError` unless the program runs the installed version.
 
-        Otherwise the cluster could rise to a release that was installed but never started (R33).
+        Otherwise the acting version could rise to a release that was installed but never started
+        (R33).
         """
         installed, running = self._node.status().installed, await read_running()
         if self._node.scheme.parse(running) != installed:

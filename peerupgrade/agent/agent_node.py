@@ -74,7 +74,10 @@ class AgentNode(Node):
         self._internals.role.takes_over = True
 
     def remember_switches(self) -> None:
-        """Repeat a switch of the acting version until it succeeds, even after an agent restart."""
+        """Declare that switching the program to a new acting version has a lasting effect.
+
+        The node then repeats a switch until it succeeds, even after a restart of the agent.
+        """
         self._internals.role.has_lasting_switches = True
 
     def program_changed(self, state: ProgramState, how: str = "") -> None:
@@ -104,15 +107,18 @@ class AgentNode(Node):
         self._internals.read_installed_with(read)
 
     def on_every_raise(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Register a hook that runs before or after every rise of the acting version."""
+        """Register a function that runs once for the cluster whenever the acting version rises.
+
+        `phase` says whether this hook runs before or after the rise.
+        """
         self._internals.application.hooks.register_command(phase, hook)
 
     def ask_lowest_supported_with(self, ask: Callable[[str], Awaitable[str]]) -> None:
-        """Set the function that returns the lowest version that a given release supports."""
+        """Set the function that returns the oldest version a given release is compatible with."""
         self._internals.application.lowest_supported_by = ask
 
     def known_record(self) -> ClusterRecord | None:
-        """Return the newest cluster record that this node knows."""
+        """Return the newest state of the cluster that this node knows, or None if it has none."""
         return self._internals.membership.record
 
     def look_up_with(self, look_up: LookUp) -> None:
@@ -137,7 +143,7 @@ class AgentNode(Node):
             self._read = labels
 
     async def _keep_labels_current(self) -> None:
-        """Keep the labels up to date, because plans and options of commands read them."""
+        """Refresh the node's labels regularly, because upgrade plans and commands use them."""
         while True:
             with suppress(ConfigError):  # the prepare step of the next rollout reports it
                 await self.update_labels()
@@ -225,7 +231,7 @@ async def read_labels(settings: AgentSettings) -> dict[str, str]:
 def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it first refreshes the node's labels.
 
-    The master takes no node down before all have prepared, so it knows the labels by then.
+    No node is taken down before all have run that step, so the master chooses by current labels.
     """
 
     async def run(context: TurnContext) -> str | None:

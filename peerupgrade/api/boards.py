@@ -148,7 +148,11 @@ class _Latest:
     def _convert(
         self, report: ClusterReport, record: ClusterRecord | None, gossip: GossipView | None
     ) -> Iterator[tuple[str, tuple[tuple[object, ...], Member]]]:
-        """Yield each member's name with its inputs and API form, reusing unchanged conversions."""
+        """Yield `(name, (facts, response))` for each member that the live page shows.
+
+        `response` is the member in its API form, and `facts` are the values from which it was made.
+        It is reused while they are unchanged.
+        """
         stored = report.snapshot.members if report.snapshot is not None else {}
         sightings = gossip.sightings if gossip is not None else {}
         common = (report.live, report.snapshot is None, gossip is None)

@@ -27,9 +27,10 @@ _ACTIONS = {
 
 
 def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Group the blockers that differ only in their node into concerns, the most urgent first.
+    """Group the reasons why an upgrade waits (blockers), the most urgent group first.
 
-    After a few variants of one kind of blocker, all others of that kind form a single concern.
+    Blockers that differ only in their node form one group, called a concern. After a few variants
+    of one kind of blocker, all others of that kind form a single concern.
     """
     groups: dict[tuple[object, str], list[Blocker]] = {}
     variants = Counter[object]()
@@ -45,7 +46,10 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
 
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Group blockers for display, omitting "a rollout is under way", which the headline says."""
+    """Group the reasons why an upgrade waits for display, merging those of several nodes.
+
+    The reason "a rollout is under way" is omitted, because the headline already says so.
+    """
     return find_concerns(
         blocker for blocker in blockers if blocker.code != rollout_reasons.under_way.code
     )

@@ -223,7 +223,7 @@ class MemberOperations:
 
 
 class DataOperations:
-    """The endpoints that control the conversion and the partitions of shared data."""
+    """The endpoints that control how shared data is converted, and spread over servers."""
 
     pause_data = Post("/v1/data/pause", Reason, status.ClusterRecord, "Pause data conversion.")
     resume_data = Post("/v1/data/resume", Author, status.ClusterRecord, "Resume data conversion.")

@@ -230,7 +230,11 @@ def _blocker_ages(report: ClusterReport) -> Metric:
 
 
 def _ages(record: ClusterRecord, now_ms: int) -> Metric:
-    """Build the metric with the age of the current hold, pauses and upgrade, where they exist."""
+    """Build the metric that says how long the current upgrade, pauses and hold have lasted.
+
+    A hold is an operator's order that keeps the acting version from rising. What does not exist at
+    the moment gets no value.
+    """
     rollout = record.rollout
     pauses = {
         "hold": record.hold,

@@ -221,7 +221,10 @@ def raise_response(timeline: RaiseTimeline) -> status.Raise:
 def members_response(
     report: ClusterReport, node: NodeStatus, gossip: GossipView | None
 ) -> members.Members:
-    """Build the response of `/v1/members`, which lists members, exclusions and slots."""
+    """Build the response of `/v1/members`.
+
+    It lists the members, the excluded members, and the permissions to take a node down (slots).
+    """
     snapshot = report.snapshot
     excluded = snapshot.excluded if snapshot is not None else {}
     slots = snapshot.slots if snapshot is not None else {}
@@ -312,14 +315,17 @@ def _member(name: str, member: Member | None) -> members.Member:
 
 
 def _is_draining(member: Member) -> bool:
-    """True until the drain step is complete: the member still serves, even if the step fails."""
+    """True while a member is at the drain step of its upgrade, which takes it out of service.
+
+    The member still serves until that step is complete, even if the step fails.
+    """
     return member.turn_progress is not None and member.turn_progress.step is TurnStep.DRAIN
 
 
 def _with_state(
     member: members.Member, program: Service | None, last_contact_ms: int
 ) -> members.Member:
-    """Return a member with `state` set to the worst that is known of it, and when that began."""
+    """Return a member with its worst known state, such as "failed", and the time it began."""
     state, since_ms = member.membership, member.changed_at_ms
     if member.gossip_state in ("suspected", "failed"):
         state, since_ms = member.gossip_state, last_contact_ms
@@ -401,7 +407,7 @@ def _collection_progress(collection: progress.CollectionProgress) -> conversion.
 
 
 def _hook_progress(hook: progress.HookProgress) -> conversion.StepProgress:
-    """Convert the progress of a hook, such as a migration, to its API form."""
+    """Convert the progress of a run-once function (hook), such as a migration, to its API form."""
     return conversion.StepProgress.of(
         hook.state,
         units=hook.state.total,

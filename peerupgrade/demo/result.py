@@ -36,7 +36,7 @@ class Records(Struct, frozen=True):
 
 
 class Committed(Struct, frozen=True):
-    """A change that the cluster committed, and its author."""
+    """A change to the cluster's state, taken from its history, and who made the change."""
 
     kind: str
     by: str

@@ -227,9 +227,10 @@ class Crowd:
         return await ask_all(self.workers, do, **what)
 
     async def install(self, names: Sequence[str], version: str, quiet_s: float = 0.0) -> float:
-        """Install a version on the named nodes; return the monotonic time of the last group.
+        """Install a version on the named nodes, a group at a time.
 
-        Each worker waits `quiet_s` before it answers, so as not to disturb the measurement.
+        Return the monotonic time at which the last group got it. Each worker process waits
+        `quiet_s` before it answers, so as not to disturb the measurement.
         """
         async with self.limit(f"were admitted with {version}"):
             moments = [

@@ -101,7 +101,7 @@ def shared(names: Sequence[str], processes: int) -> list[list[str]]:
 
 
 def run_worker(make: type) -> None:
-    """Be a worker process: instantiate a class, and call its methods as stdin requests."""
+    """Run a worker process: create an object with `make`, and call the methods that stdin names."""
     buffer_stdout()
     uvloop.run(_serve_requests(make))
 

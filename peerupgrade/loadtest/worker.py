@@ -249,7 +249,7 @@ class NodeWorker:
                 await _check(self.nodes[name])
 
     async def check(self) -> int:
-        """Raise the error of a node that cannot continue.
+        """Raise the error of any node in this process that cannot continue; otherwise return 0.
 
         Raises:
             PeerUpgradeError: A node has failed, for example because the store refuses its requests.
@@ -259,7 +259,7 @@ class NodeWorker:
         return 0
 
     async def operating(self) -> list[str | None]:
-        """Return the operating version of each node."""
+        """Return the version that each node behaves as now, or None for one that does not serve."""
         return [node.operating for node in self.nodes.values()]
 
     async def complete(self, version: str) -> bool:
@@ -294,7 +294,7 @@ class NodeWorker:
         return {name: NOTES[name].marks[version] for name in self.nodes}
 
     async def forget(self) -> int:
-        """Delete the event times that this process has recorded for all versions."""
+        """Delete the event times that this process has recorded for all versions, and return 0."""
         for notes in NOTES.values():
             notes.marks.clear()
         return 0

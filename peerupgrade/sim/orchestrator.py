@@ -41,7 +41,11 @@ class Orchestrator:
     alive: bool = True
 
     def begin(self) -> None:
-        """Finish the node that a predecessor took down, then continue with any other."""
+        """Start the simulated upgrade script.
+
+        It first finishes any node that an earlier script of the same name had permission to take
+        down.
+        """
         slots = self.world.store.state.slots.values()
         adopted = next((slot.id for slot in slots if slot.by == self.name), None)
         machine = self.world.machines.get(adopted or "")
@@ -87,7 +91,10 @@ class Orchestrator:
         return installed == record.acting and machine.version + 1 < len(self.world.versions)
 
     def _take_down(self, machine: Machine) -> None:
-        """Ask for the slot again at the last moment, because the member may have restarted."""
+        """Stop a node and upgrade it, if the script still has permission to take it down.
+
+        The store is asked again at the last moment, because the member may have restarted.
+        """
         world = self.world
         if not self._is_given(machine):
             self._later(self.begin)

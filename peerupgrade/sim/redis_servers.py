@@ -108,7 +108,7 @@ class SimStore:
         self.up = True
 
     def rename(self) -> None:
-        """Change the replication id, as when a server is promoted; nothing is lost."""
+        """Change the server's Redis replication id, as a promotion does; no data is lost."""
         self._new_process()
 
     def lose(self) -> None:

@@ -62,7 +62,10 @@ def help_out(world: World) -> None:
 
 
 def _end_long_rollout(world: World) -> None:
-    """End a task or a downgrade after a while, so that there is time for the newest release."""
+    """Abort a rolling restart or a downgrade that has run for long.
+
+    That leaves the simulation time for the upgrade to the newest release.
+    """
     record, now_ms = world.store.state.record, world.store.now_ms(world.agenda.now_s)
     rollout = record.rollout if record is not None else None
     if rollout is None or rollout.kind.can_be_rolled_back:
@@ -193,7 +196,10 @@ def _install_by_hand(world: World, name: str) -> None:
 
 
 def _is_upgrading(world: World, machine: Machine) -> bool:
-    """True if the rollout is upgrading the running node; one that was refused would have ended."""
+    """True if the rollout is upgrading this machine's node, and that node is running.
+
+    A node that the cluster has refused does not count, because a real one would have exited.
+    """
     record, node = world.store.state.record, machine.node
     rollout = record.rollout if record is not None else None
     if rollout is None or node is None or node.membership.state is NodeState.REFUSED:
@@ -218,7 +224,7 @@ def _install_newer(world: World, name: str) -> None:
 
 
 def _exclude_old_self(world: World, name: str) -> None:
-    """Exclude a node's registration if it is stale, because its machine runs a newer process."""
+    """Exclude a member whose machine is gone, or now runs a node with another identity."""
     member = world.store.state.members.get(name)
     machine = world.machines.get(name)
     if member is None or (machine is not None and machine.node is None):

@@ -131,7 +131,7 @@ class World(Kernel):
         self.network.subscribe(machine, members=False)
 
     def _replace_container(self, machine: Machine) -> None:
-        """Give a machine a new name and an empty disk."""
+        """Give a machine a new name and an empty disk, as when its container is replaced."""
         machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.life}"
         machine.disk = effects.PersistedState()
         # A new dictionary, because the caller may be iterating over the machines.

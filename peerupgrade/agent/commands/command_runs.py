@@ -316,7 +316,8 @@ async def _until_end(
 ) -> int:
     """Return a command's exit status; if it fails or times out, kill all its descendants.
 
-    With `waits`, a successful command counts as finished only when its whole session has ended.
+    With `waits`, a successful command counts as finished only when all processes in its session
+    have ended.
     """
     try:
         async with asyncio.timeout(timeout_s) as limit:

@@ -135,7 +135,10 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
 
 
 def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
-    """Report a launcher such as npm that would not pass `run_listen` sockets to the server."""
+    """Return a problem if a launcher such as npm would not pass listening sockets to the server.
+
+    These are the sockets that the agent opens for the setting `run_listen`.
+    """
     for invocation in calls(argv):
         if invocation.is_last and (name := Path(invocation.argv[0]).name) in ("npm", "npx"):
             what = f"the sockets of run_listen, which {name} does not pass on"

@@ -169,7 +169,10 @@ def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
 
 
 def _is_empty(name: str, option: Any) -> bool:
-    """Check whether an option is empty, and its setting gives no special meaning to that."""
+    """Check whether a command-line option is empty, so that it counts as not given.
+
+    For some settings an empty value has a meaning of its own; then the result is False.
+    """
     return not DECLARED[name].is_given("".join(option) if isinstance(option, tuple) else option)
 
 
@@ -281,7 +284,10 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _has_items(name: str) -> bool:
-    """Check whether commas separate the items of a setting; in a command they do not."""
+    """Return whether a setting is a list whose items are separated by commas.
+
+    A comma within a command separates nothing.
+    """
     return get_origin(DECLARED[name].plain) in (tuple, Mapping) and not name.endswith("_commands")
 
 

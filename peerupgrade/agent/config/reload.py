@@ -38,7 +38,9 @@ class Reload:
         self._read = read
 
     def changes(self) -> tuple[Configuration, frozenset[str]]:
-        """Read the settings again; return them, and the names of those that are not in force.
+        """Read the settings again; return them, and the names of those that have changed.
+
+        A setting has changed if it differs from the value that the running agent uses.
 
         Raises:
             ConfigError: The settings cannot be read.
@@ -59,7 +61,7 @@ class Reload:
         return str(self._read().node.get("store", ""))
 
     def applied(self, configuration: Configuration) -> None:
-        """Record the new values of those settings that a running agent can change as in force."""
+        """Note that the agent now uses the new values of the settings that need no restart."""
         now = _values(configuration)
         applied = _APPLIED & now.keys()
         if place_of(now["store"]) == place_of(self._in_force["store"]):

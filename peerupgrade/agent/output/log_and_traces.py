@@ -115,7 +115,10 @@ def _wants_traces() -> bool:
 
 
 def _transport() -> str:
-    """Return `grpc` or `http`, which is part of the name of the exporter's package."""
+    """Return `grpc` or `http`: how OpenTelemetry's variables say that traces are to be sent.
+
+    The word is part of the name of the exporter's package.
+    """
     protocol = next(filter(None, map(os.environ.get, _PROTOCOLS)), "http/protobuf").strip().lower()
     if protocol not in ("grpc", "http/protobuf"):
         log.warning("traces are sent as http/protobuf: Python has no exporter for %s", protocol)

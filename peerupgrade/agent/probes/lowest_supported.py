@@ -42,9 +42,10 @@ def with_support_check(
 ) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it fails for a release that could not join.
 
-    A release cannot join if it no longer supports the cluster's acting version or data version, and
-    no node should be drained for it. The command may know a release only once it is downloaded, so
-    the plan of the upgrade cannot always tell.
+    A release cannot join if it no longer supports the cluster's acting version, or the oldest
+    format that shared data may still have (the data version). No node should be drained for such a
+    release. `command` may know a release only once it is downloaded, so the plan of the upgrade
+    cannot always tell.
     """
 
     async def run(context: TurnContext) -> str | None:

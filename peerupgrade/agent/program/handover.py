@@ -184,9 +184,9 @@ def _command() -> list[str]:
 def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[str, str]) -> None:
     """Retry the failed start of an agent that has inherited a running program.
 
-    Exiting would kill the program, so the process pauses and then executes the agent again. The
-    function returns only after it has stopped the program, because a signal asked for that or the
-    node's lease is ending.
+    Exiting would kill the program, so the process pauses and then executes the agent again. If a
+    signal asks the agent to stop, or the node's lease is ending, the function stops the program and
+    returns instead.
     """
     program = handover.program
     assert program is not None

@@ -357,7 +357,7 @@ class Supervisor:
         return (self._in_turn and status.state is NodeState.AWAY) or self._goes_on()
 
     def _goes_on(self) -> bool:
-        """True if the running program also serves during the upgrade of its node."""
+        """True if the running program keeps serving while its node is being upgraded."""
         program = self._run or self._adopted
         listens = program is not None and bool(program.sockets and self._settings.run_listen)
         status = self._node.status()

@@ -177,7 +177,8 @@ class Kubernetes:
     async def restart(self, context: TurnContext) -> None:
         """Evict this pod if necessary, and wait for it to end; this never returns.
 
-        Only a restart task needs this step. After an installation, the pod is already new.
+        Only `peerupgrade restart`, which installs nothing, needs this step. After an installation,
+        the pod is already new.
         """
         await self._replace(context, await self._pod(context))
 
@@ -217,7 +218,10 @@ class Kubernetes:
             await asyncio.sleep(_POLL_S)
 
     async def is_done(self, context: TurnContext) -> bool:
-        """Return whether an interrupted step has replaced the pod; if not, it runs again."""
+        """Return True if an interrupted upgrade step has already replaced the pod.
+
+        After False, the step runs again.
+        """
         if context.step == "drain" and not context.task:
             return _keeps_version(await self._pod(context), context.version)
         if context.step not in ("install", "restart"):
@@ -414,7 +418,10 @@ def _reason(status: Status) -> str:
 
 
 def _task_mark(pod: Pod) -> Path:
-    """Return the path of a marker file that exists from a restart's drain until the pod ends."""
+    """Return the path of a file that marks a pod as still to be replaced by a rolling restart.
+
+    The file exists from the drain step until the pod ends.
+    """
     return Path(tempfile.gettempdir(), f"task-{_metadata(pod).uid}")
 
 

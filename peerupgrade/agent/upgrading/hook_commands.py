@@ -1,4 +1,6 @@
-"""Runs `before_command` and `migration_command` as hooks of the node.
+"""Runs `before_command` and `migration_command` when the acting version rises.
+
+Both are hooks: the master runs them once for the whole cluster, before or after the rise.
 
 Theory of operation: an embedded node registers hooks for certain versions. An agent cannot know
 which releases need one, so its commands are hooks of every version that the cluster rises to. A
@@ -23,7 +25,9 @@ _NOTE_CHARS_MAX = 200
 
 
 class HookCommand:
-    """Runs `before_command` or `migration_command` as a hook, pausing longer after each failure.
+    """Runs `before_command` or `migration_command`, pausing longer after each failure.
+
+    Both are hooks: they run once for the whole cluster, before or after the acting version rises.
 
     Raises:
         ConfigError: The command has a misspelled placeholder.
@@ -36,7 +40,7 @@ class HookCommand:
         check_placeholders(command_label(self._setting, command), command, "version", others=True)
 
     async def __call__(self, context: StepContext, previous: str) -> None:
-        """Run the hook's command for the rise from version `previous` to `context.version`.
+        """Run the command for the rise of the acting version from `previous` to `context.version`.
 
         Raises:
             ProgramError: The command has failed.

@@ -54,7 +54,10 @@ class Author(Request, frozen=True, kw_only=True):
 
 
 class Reason(Request, frozen=True, kw_only=True):
-    """A request that names the operator and a reason, which are shown while its effect lasts."""
+    """A request that names the operator and a reason, such as one that pauses an upgrade.
+
+    Both are shown for as long as the effect of the request lasts.
+    """
 
     by: Line
     reason: Line

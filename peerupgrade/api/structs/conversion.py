@@ -1,4 +1,4 @@
-"""Responses about shared data and the application's hooks."""
+"""Responses about shared data, and about functions such as migrations that run once (hooks)."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ class Member(Reachability, frozen=True, kw_only=True):
 class ExcludedMember(Response, frozen=True, kw_only=True):
     """A member that was removed from the cluster.
 
-    Its registration, which has the number `incarnation`, is never admitted again.
+    Each registration of a node has a number, its `incarnation`. This one is never admitted again.
     """
 
     name: str = ""
@@ -91,7 +91,7 @@ class ExcludedMember(Response, frozen=True, kw_only=True):
 
 
 class Slot(Response, frozen=True, kw_only=True):
-    """Permission to take the node `name` down, held by `by`."""
+    """The permission to take the node `name` down; `by` names the holder of the permission."""
 
     name: str = ""
     by: str = ""

@@ -199,7 +199,7 @@ class ResolveParked(Request, frozen=True, kw_only=True):
 
 
 class ChangePartitions(Request, frozen=True, kw_only=True):
-    """A request to spread the shared data over another number of partitions.
+    """A request to change the number of parts (partitions) into which shared data is split.
 
     Attributes:
         partitions: The new number of partitions.

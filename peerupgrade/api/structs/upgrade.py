@@ -228,7 +228,10 @@ class IntermediateVersion(Response, frozen=True, kw_only=True):
 
 
 class PlannedSteps(Response, frozen=True, kw_only=True):
-    """The hooks, such as migrations, that an upgrade would run, and the nodes that have them."""
+    """The functions that an upgrade would run once for the cluster, and the nodes that have them.
+
+    These hooks are, for example, migrations.
+    """
 
     phase: str = ""
     version: str = ""
@@ -295,7 +298,7 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
 
 
 class Obstacle(Response, frozen=True, kw_only=True):
-    """A rule that forbids a downgrade."""
+    """A rule that forbids a downgrade, with what was observed and what to do about it."""
 
     rule: str = ""
     evidence: str = ""

@@ -1,4 +1,4 @@
-"""Commands that take members out of a cluster: `exclude`, `slot take`, `slot return`."""
+"""Commands that remove members (`exclude`) or permit taking one down (`slot take`, `return`)."""
 
 from __future__ import annotations
 

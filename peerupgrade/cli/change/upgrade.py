@@ -165,7 +165,7 @@ class Control(Target):
         *,
         prepare_only: bool = False,
     ) -> int | None:
-        """With `--wait`, follow the existing rollout if a refused command only repeats it.
+        """With `--wait`, follow the existing rollout if a refused command asked for the same one.
 
         This lets a pipeline run the same command again. `rule` is the reason of the refusal.
 
@@ -496,7 +496,11 @@ async def _wait_for(
 async def _goal_of_repeated(
     client: Client, rule: str, version: str, left_out: Collection[str], *, prepare_only: bool
 ) -> tuple[Goal, Upgrade] | None:
-    """Return the goal and state of the rollout that a refused command only repeats, or None."""
+    """Find the running or finished rollout that a refused `upgrade start` asked for again.
+
+    Return what `--wait` should wait for and the state of the upgrade, or None if the command asked
+    for something else. `rule` is the reason of the refusal.
+    """
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
         return None
     upgrade = await client.upgrade()

@@ -182,7 +182,11 @@ def _start_text(plan: UpgradePlan) -> str:
 
 
 def _duration_text(plan: UpgradePlan) -> str:
-    """Describe a rollout's estimated duration; without an earlier one, only its waits are known."""
+    """Describe the estimated duration of a planned rollout.
+
+    Without an earlier rollout to estimate from, give only the configured waiting times and the
+    number of nodes.
+    """
     canary = plan.strategy is not None and strategy_of(plan.strategy).canary
     resumed = ", plus the time until an operator resumes it" if canary else ""
     if plan.turn_s is None:

@@ -234,7 +234,7 @@ def _upgrade_lines(cluster: Cluster, now_ms: int | None) -> Iterator[tuple[str, 
 
 
 def _migration_text(migration: StepProgress) -> str:
-    """Describe the progress of a migration or another hook, for `peerupgrade status`."""
+    """Describe the progress of a run-once function, such as a migration, for `status`."""
     bar = descriptions.progress_bar(migration.progress)
     phrases = [f"{plain(migration.version)} {plain(migration.name)}: {bar}"]
     if migration.failure:

@@ -41,19 +41,22 @@ def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bo
 
 
 def concern_title(one: Concern, now_ms: int | None) -> str:
-    """Return the heading of a blocker: its code, the affected nodes, and its age."""
+    """Return the heading for a reason why an upgrade waits: its code, nodes and age."""
     since = f", for {age(one.since_ms, now_ms)}" if one.since_ms else ""
     names = f" {plain(join_names(one.subjects))}" if one.subjects else ""
     return f"{plain(one.code)}{names}{since}"
 
 
 def concern_lines(one: Concern) -> tuple[str, str]:
-    """Return the two lines printed below a blocker: what was observed, and what to do."""
+    """Return two lines on a reason why an upgrade waits: what was observed, and what to do."""
     return plain(one.evidence), f"-> {plain(one.remedy)}"
 
 
 def hold_text(hold: Hold, now_ms: int | None) -> str:
-    """Describe a hold or a pause: its reason, author and age, and when it ends."""
+    """Describe an operator's order to wait: its reason, author and age, and when it ends.
+
+    The order is a hold, which keeps the acting version from rising, or a pause.
+    """
     until = f", until {moment(hold.until)}" if hold.until else ""
     return f"{plain(hold.reason)} ({plain(hold.by)}, for {age(hold.at_ms, now_ms)}{until})"
 
@@ -75,7 +78,7 @@ def progress_text(one: CollectionProgress) -> str:
 
 
 def repartition_text(change: Repartition) -> str:
-    """Describe the progress of moving the shared data to another number of partitions."""
+    """Describe the progress of splitting the shared data into another number of parts."""
     what = f"moving from {change.before} to {change.to} partitions"
     if not change.moving:
         return f"{what}: waiting until every node and every partition can take part"

@@ -109,9 +109,10 @@ def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
 
 
 class Delays:
-    """Finds the blockers that `--wait` should print, because they keep delaying the rollout.
+    """Finds the lasting reasons why a rollout waits (blockers), for `--wait` to print.
 
-    These are urgent ones, and others, such as a freeze, while no node is being upgraded.
+    Urgent blockers always count. Others, such as a period without upgrades, count only while no
+    node is being upgraded.
     """
 
     def __init__(self) -> None:
@@ -119,7 +120,7 @@ class Delays:
         self._reports: dict[tuple[str, tuple[str, ...]], int] = {}
 
     def lasting(self, upgrade: Upgrade) -> list[str]:
-        """Return a line for each blocker that has just been seen in two polls in a row."""
+        """Return a line for each reason why the rollout waits, once two polls in a row show it."""
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
         concerns = {
@@ -140,7 +141,7 @@ class Delays:
 
 
 def has_step(member: RolloutMember) -> bool:
-    """True if the node is being upgraded, or prepares for it."""
+    """True if a node is being upgraded, or has begun the prepare step that comes before."""
     return member.state == "in_progress" or (member.state == "waiting" and member.step is not None)
 
 

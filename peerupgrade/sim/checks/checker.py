@@ -311,9 +311,10 @@ class Checker:
     def _check_freeze(
         self, world: Kernel, store: SimStore, before: ClusterRecord, record: ClusterRecord
     ) -> None:
-        """Check that a commit upgrades nothing during a freeze (S26).
+        """Check that the master upgrades nothing in a period that forbids upgrades (a freeze, S26).
 
-        This uses the master's estimate of the store's clock, which may have jumped since the
+        `before` and `record` are the state of the cluster before and after the master's decision.
+        The check uses the master's estimate of the store's clock, which may have jumped since the
         decision.
         """
         for machine in world.machines.values():
@@ -416,10 +417,11 @@ class Checker:
                 self.coverage.note("S22")
 
     def _attached(self, world: Kernel, before: ClusterRecord | None) -> None:
-        """Reset the expected documents if a returning member has restored another data layout.
+        """Reset the expected shared data if a returning member has changed where that data is kept.
 
-        A member that attaches to a store after a loss can bring back a layout of partitions that
-        everyone else had lost, or an abandoned cluster.
+        After the store has lost writes, each member hands it the cluster state that it remembers.
+        That can bring back an abandoned cluster, or a division of the data among servers (a layout)
+        that everyone else had lost.
         """
         record = world.store.state.record
         if record is None or record.acting is None:
@@ -430,7 +432,10 @@ class Checker:
             self.documents.disputed = True
 
     def _check_layout(self, world: Kernel, record: ClusterRecord) -> None:
-        """Check that the store has the newest layout of partitions that a member knows (S29)."""
+        """Check that the store has not forgotten on which servers its members keep shared data.
+
+        The store must have the newest layout of the data that any serving member knows (S29).
+        """
         members = world.store.state.members
         for machine in world.machines.values():
             membership = machine.node.membership if machine.node is not None else None
@@ -459,7 +464,7 @@ class Checker:
 def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool:
     """True if another machine with the same node name has taken this one's membership.
 
-    This includes a copy that was the member when it was removed.
+    The other machine may have been removed from the simulation since.
     """
     others = (other for other in world.machines.values() if other is not machine)
     copies = {other.disk.token for other in others if other.name == machine.name}
@@ -467,7 +472,7 @@ def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool
 
 
 def _unreported_starts(world: Kernel) -> set[str]:
-    """Return the tokens of nodes that run an older release than the store can know of yet."""
+    """Return the identifying tokens of nodes with an older release not yet known to the store."""
     return {
         machine.node.membership.persisted_state.token
         for machine in world.machines.values()

@@ -1,4 +1,7 @@
-"""Checks the documents of the shared data themselves, not the store's counters (S6, S9, S11)."""
+"""Checks that shared data stays readable, is converted once and in time, and loses no write.
+
+The checks look at the documents themselves, not at the store's counters (S6, S9, S11).
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,10 @@ class DocumentCheck:
     disputed: bool = False
 
     def observe(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
-        """Record an acknowledged write; return the id of the invariant it put at risk, if any."""
+        """Take note of a request about shared data, remembering the values of a successful write.
+
+        If the request could have broken an invariant, return its id, such as "S9"; otherwise None.
+        """
         match request, reply:
             case Write(changes=changes), Written():
                 for change in changes:

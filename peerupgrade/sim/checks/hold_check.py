@@ -17,9 +17,10 @@ from peerupgrade.sim.redis_servers import SimStore
 
 @dataclass(slots=True)
 class HoldCheck:
-    """Remembers an acknowledged hold on the acting version, even if the store loses it.
+    """Remembers an operator's order that the acting version must not rise (a hold).
 
-    `generation` identifies the cluster to which the hold belongs.
+    A hold that the store has acknowledged is remembered even if the store loses it. `generation`
+    identifies the cluster to which the hold belongs.
     """
 
     coverage: Coverage
@@ -27,7 +28,7 @@ class HoldCheck:
     generation: str = ""
 
     def observe(self, store: SimStore, request: SetHold | ReleaseHold, reply: Reply) -> None:
-        """Update the expected hold after an operator's request to set or release it."""
+        """Note an operator's request to keep the acting version from rising, or to let it rise."""
         record = store.state.record
         if isinstance(request, SetHold):
             if isinstance(reply, Done):
@@ -42,25 +43,29 @@ class HoldCheck:
             self.hold = None  # also when the answer says that the release may be lost
 
     def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
-        """Forget the hold on the acting version if this commit of the master has ended it."""
+        """Forget the order not to raise the acting version (the hold) if the master has ended it.
+
+        `before` and `record` are the state of the cluster before and after the master's change.
+        """
         if record.hold is None and before is not None and before.hold is not None:
             self.hold = None
 
     def downgraded(self, record: ClusterRecord) -> None:
-        """Remember the hold that a downgrade sets, so that the version does not rise again."""
+        """Remember the order that keeps the acting version from rising again after a downgrade."""
         self.hold, self.generation = record.hold, record.generation
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:
-        """True if a hold forbids the acting version to rise at `now_ms` on the store's clock."""
+        """True if an operator forbids the acting version to rise at the store's time `now_ms`."""
         if self.hold is None or self.generation != generation:
             return False
         return not 0 < self.hold.until_ms <= now_ms
 
     def store_verified(self, world: Kernel) -> None:
-        """Drop a hold that the store has lost, and that no node could bring back from its disk.
+        """Forget an order not to raise the acting version (a hold) if it is lost beyond recovery.
 
+        That is so if the store has lost the hold, and no node could bring it back from its disk.
         The store does not listen to nodes that were refused or excluded, nor to those whose release
-        does not speak the protocol level of the cluster.
+        of peerupgrade does not speak the cluster's protocol.
         """
         verified = world.store.state.record
         assert verified is not None

@@ -1,4 +1,7 @@
-"""Checks that hooks, such as migrations, run once and are saved by the newest master (S17)."""
+"""Checks hooks: functions, such as migrations, that the master runs once for the cluster.
+
+No hook may be lost, repeated after its success, or saved by a replaced master (S17).
+"""
 
 from __future__ import annotations
 
@@ -23,6 +26,9 @@ def _no_versions() -> dict[HookPhase, set[Version]]:
 class HookCheck:
     """Checks that the saved progress of hooks only advances, and that no hook is skipped.
 
+    A hook is a function, such as a migration, that the master runs once for the cluster when the
+    acting version rises.
+
     Attributes:
         saved: The last saved state of each hook, by `HookState.key`.
         announced: The versions for which any member has had hooks since the current raise began.
@@ -36,13 +42,19 @@ class HookCheck:
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
-        """After the store has lost writes, expect only the hook progress that it still has."""
+        """After the store has lost writes, expect only the progress of hooks that it still has.
+
+        Hooks are functions, such as migrations, that run once for the cluster.
+        """
         record = store.state.record
         self.saved = dict(store.state.steps)
         self.newest_epoch = record.epoch if record is not None else 0
 
     def floor_raised(self, store: SimStore) -> None:
-        """Start collecting the members' hooks, because a rise of the acting version has begun."""
+        """Start noting which hooks the members have, as a rise of the acting version has begun.
+
+        Hooks are functions, such as migrations, that must run once for that rise.
+        """
         self.announced = _no_versions()
         self._note_announced(store)
 
@@ -52,7 +64,10 @@ class HookCheck:
                 self.announced[phase] |= hook_versions(member, phase)
 
     def observe(self, store: SimStore, request: SaveHook, reply: Reply) -> None:
-        """Check that saved hook progress comes from the newest master, and does not go back."""
+        """Check that a hook's saved progress comes from the newest master, and does not go back.
+
+        A hook is a function, such as a migration, that the master runs once for the cluster.
+        """
         if isinstance(reply, Fenced):
             self.coverage.note("S17")
         if isinstance(reply, Done):
@@ -66,10 +81,11 @@ class HookCheck:
             self.saved[saved.key] = saved
 
     def require_job_done(self, store: SimStore, job: Job, *, store_lost: bool) -> None:
-        """Check that all hooks for one phase of a rise of the acting version have succeeded.
+        """Check that the functions due before or after a rise of the acting version have succeeded.
 
-        Nothing is checked after the store has lost writes, because it may have lost the hooks'
-        progress, too. The cluster record that the members restore counts then.
+        `job` says which of these functions (hooks) are meant. Nothing is checked after the store
+        has lost writes, because it may have lost their progress, too. The cluster record that the
+        members restore counts then.
         """
         self._note_announced(store)
         if not store_lost:

@@ -79,9 +79,10 @@ def check_operating(
 
 
 def check_commit(before: ClusterRecord | None, record: ClusterRecord, *, held: bool) -> None:
-    """Check that a commit neither lowers the acting version wrongly nor raises it too early.
+    """Check that the master neither lowers the acting version wrongly nor raises it too early.
 
-    `held` says whether an acknowledged hold is still in force.
+    `before` and `record` are the state of the cluster before and after the master's change. `held`
+    says whether an operator's order that the version must not rise is still in force.
     """
     was = before.acting if before is not None else None
     require(
@@ -121,7 +122,11 @@ def check_completion(
     *,
     store_lost: bool,
 ) -> None:
-    """Check that an upgrade is complete when the record says so, and that it says so once."""
+    """Check that an upgrade which the cluster declares complete really is, and is declared once.
+
+    `completion` identifies this upgrade, and `completed` has those declared before. After the store
+    has lost writes, a second declaration is allowed.
+    """
     require(invariants.completion_is_true(record, members))
     if not store_lost:
         require(invariants.completed_once(completed, completion))

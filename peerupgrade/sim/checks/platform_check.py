@@ -1,4 +1,9 @@
-"""Checks the invariants for nodes in containers, observers and the bake time (S40 to S42)."""
+"""Checks the invariants of clusters whose nodes run in containers.
+
+The acting version rises only after all nodes have run the new release for the configured (bake)
+time (S40). A node does not serve with a release that it knows to be too old (S41). An observer,
+which only follows the acting version, never raises it (S42).
+"""
 
 from __future__ import annotations
 

@@ -117,9 +117,10 @@ class Registrations:
         self._registered(member.id, incarnation)
 
     def store_verified(self, now_s: float) -> None:
-        """End the exemption of members that returned late, once they have had time to catch up.
+        """Set the time from which members that re-registered late are checked like all others.
 
-        They can learn the cluster's state only after the store has been verified.
+        After a loss of writes, such members are exempt from checks. They can catch up only once the
+        members have verified the store's contents, which has happened at `now_s`.
         """
         self.late = {
             registered: min(until_s, now_s + _INFORMED_S)
@@ -129,7 +130,8 @@ class Registrations:
     def known_machines(self, world: Kernel) -> Iterator[Machine]:
         """Yield the machines of the members that the store remembers, without duplicates of a name.
 
-        If a forgotten member operates below the acting version, the invariant S1 notices.
+        Members that the store has forgotten are left out here. If one of them operates below the
+        acting version, another invariant (S1) notices.
         """
         for name, machine in world.machines.items():
             if name in self.members and (name, self.members[name]) not in self.forgotten:
@@ -162,7 +164,7 @@ class Registrations:
 
 
 def _has_settled_without(store: SimStore, member: Member) -> bool:
-    """True if the cluster's data version has risen above the version at which a node operated."""
+    """True if all shared data was converted past the version at which a node last operated."""
     record = store.state.record
     data = record.data if record is not None else None
     return data is not None and member.operating is not None and member.operating < data

@@ -1,4 +1,8 @@
-"""Checks what rollouts do to the members (S15, S18-S20, S25, S30, S32, S33, S35, S37)."""
+"""Checks that rollouts take nodes down safely, and leave each with the right release.
+
+For example, no more nodes are down than allowed, nothing is installed on a serving node, and no
+finished step runs again (S15, S18-S20, S25, S30, S32, S33, S35, S37).
+"""
 
 from __future__ import annotations
 
@@ -89,9 +93,11 @@ class RolloutCheck:
                 pass
 
     def _check_slot_of_script(self, world: Kernel, served: observed.StoreServed) -> None:
-        """Check that a script's permission to take a node down (a slot) follows the rules (S37).
+        """Check how a script gets and returns its permission to take a node down (a slot, S37).
 
-        Only the first grant is checked, because the owner gets the slot again whenever it asks.
+        It must not get the slot while too many nodes are down, nor return it before the program is
+        healthy. Only the first grant is checked, because the owner gets the slot again whenever it
+        asks.
         """
         state = served.store.state
         match served.request, served.reply:
@@ -126,10 +132,10 @@ class RolloutCheck:
             self.ran_task[machine.name] = progress.turn
 
     def _is_taken_down(self, world: Kernel, machine: Machine) -> bool:
-        """True if a node stops operating for its upgrade, and so counts against the budget.
+        """True if a node stops operating for its upgrade, and so counts as one of those down.
 
-        It does not count if the store has lost its slot, because the store may then give another
-        one.
+        The node does not count if the store has lost the permission to take it down (its slot),
+        because the store may then permit that for another node.
         """
         if machine.node is None:
             return False
@@ -231,5 +237,8 @@ def _is_member(world: Kernel, machine: Machine) -> bool:
 
 
 def _forgets_slots(world: Kernel) -> bool:
-    """True if lost writes include slots: a replica has all of them, unless the store was wiped."""
+    """True if the store's loss of writes may include permissions to take nodes down (slots).
+
+    A replica has all slots, so they are lost only without a replica, or if the store was wiped.
+    """
     return not world.store.with_replica or world.store.state.record is None

@@ -306,7 +306,10 @@ def _own_part(
 
 
 def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
-    """Blank out a node's earlier tokens that no server knows, as they no longer prove anything."""
+    """Blank out a node's earlier identity tokens, except the `tokens` that a server knows.
+
+    The others no longer prove anything, so they must not make two fingerprints differ.
+    """
     places = [at for at, domain in enumerate(part.domains) if domain is Domain.EARLIER_TOKEN]
     for start in range(0, len(places), EARLIER_TOKENS):
         run = places[start : start + EARLIER_TOKENS]
@@ -316,7 +319,10 @@ def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
 
 
 def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
-    """Replace values that are compared only within one machine by their ranks."""
+    """Replace one kind of counter in a machine's flattened state by its rank: 0, 1, 2 and so on.
+
+    This suits values that are compared only within one machine. With `needless`, all become 0.
+    """
     places = [at for at, marked in enumerate(part.domains) if marked is domain]
     ranks = _ranks(part.values[place] for place in places)
     for place in places:
@@ -333,7 +339,10 @@ def _is_under_way(cluster: ManualCluster) -> bool:
 
 
 def _outline(record: ClusterRecord) -> _Flat:
-    """Flatten only the fields that still matter of a cluster record that the store has reached."""
+    """Flatten an outdated copy of the cluster's state for a fingerprint.
+
+    The store has already reached that state, so only its versions and counters still matter.
+    """
     flat = _Flat()
     flat.add((record.acting, record.floor, record.data))
     flat.mark(Domain.NAME, record.generation)
@@ -371,7 +380,10 @@ def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
 def _acknowledged(
     messages: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
 ) -> list[int]:
-    """Return the places in `order` of the members that acknowledge the raise in these messages."""
+    """Return which members acknowledge the coming rise of the acting version in `messages`.
+
+    Each member is given as its index in `order`.
+    """
     if record is None or not record.is_raising:
         return []
     floor = (record.epoch, record.floor_revision)
@@ -428,7 +440,10 @@ class _Writer:
         self._numbers = [numbers.get(domain, _nothing) for domain in Domain if domain >= 0]
 
     def row(self, flat: _Flat) -> list[object]:
-        """Return a flattened value with its counters renumbered, and without its names."""
+        """Return a flattened value's items for hashing, with counters such as epochs renumbered.
+
+        Tokens and ids are left out; `_Names` numbers those.
+        """
         numbers = self._numbers
         values = [numbers[d](v) for d, v in zip(flat.domains, flat.values, strict=True)]
         return [*flat.plain, *values]

@@ -83,7 +83,7 @@ def queue_newest(host: Host, message: Broadcast) -> None:
 
 
 def _replaces(message: Broadcast, old: Broadcast) -> bool:
-    """True if a node that receives `message` misses nothing of `old`."""
+    """True if the broadcast `message` makes the earlier broadcast `old` obsolete."""
     if not isinstance(message, RecordChanged) or not isinstance(old, RecordChanged):
         return type(message) is type(old)
     new, known = message.record, old.record

@@ -94,7 +94,8 @@ def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Obser
 def writes_lost(cluster: ManualCluster, observer: Observer) -> Observer:
     """Return the checker's history, updated for a store that has just lost writes.
 
-    A hold is still expected if the replica had it or a member has it on its disk.
+    An operator's order that the acting version must not rise (a hold) is still expected if the
+    replica had it, or a member has it on its disk.
     """
     records = [cluster.store.state.record, *(host.disk.record for host in cluster.hosts.values())]
     held = observer.held and any(record is not None and record.hold for record in records)

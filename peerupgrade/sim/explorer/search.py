@@ -91,7 +91,10 @@ class Result:
 
     @property
     def missing(self) -> list[str]:
-        """The expected commits and faults that never happened, so that the search is void."""
+        """The expected decisions of the master, and faults, that never occurred in the search.
+
+        Unless the list is empty, the search has not tested what it was meant to.
+        """
         wanted = ["raised", "settled", "converted", "completed"]
         wanted += [] if self.config.begins_before else ["upgrade began", "floor"]
         faults = self.config.faults
@@ -258,9 +261,9 @@ def _count(result: Result, move: Move, journal: Journal) -> None:
 
 
 def _check_recovery(world: SmallWorld, result: Result) -> str:
-    """Return a violation if, without further faults, the upgrade is stuck with no blocker.
+    """Return a violation if, without further faults, the upgrade is stuck for no stated reason.
 
-    Otherwise count the outcome in `result`, and return "".
+    If it completes, or `peerupgrade why` would name a reason, count that in `result` and return "".
     """
     world = copy(world)
     world.cluster = cluster = world.cluster.clone()

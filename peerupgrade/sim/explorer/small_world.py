@@ -181,7 +181,7 @@ class SmallWorld:
         return [move for move in moves if move.kind in (*_WRITES_NOTHING, "switched", "lose")]
 
     def _is_by_clock(self, event: Move) -> bool:
-        """True for timers that make no difference unless seconds pass."""
+        """True if an event is a timer whose firing changes nothing unless time has passed."""
         if event.timer is Timer.CONTEND:
             return self.cluster.lock_held
         return event.timer in _BY_THE_CLOCK
@@ -244,7 +244,7 @@ class SmallWorld:
         return members + sum(state.record.order) - sum(kept.record.order)
 
     def _version(self, text: str) -> tuple[Version, Version]:
-        """Return a version and its lowest supported version, which is the one before."""
+        """Parse a version, and return it with the oldest one it supports: the release before it."""
         index = self.config.versions.index(text)
         return parse_version(text), parse_version(self.config.versions[max(0, index - 1)])
 
@@ -381,7 +381,10 @@ def formed(config: Config) -> SmallWorld:
 
 
 def _roll_out(cluster: ManualCluster, config: Config) -> None:
-    """Start a rollout that skips all nodes, and has a trial period (probation) before the raise."""
+    """Start a rollout that upgrades no node itself, but has a trial period (probation).
+
+    In that period, before the acting version rises, new behaviour can still be taken back.
+    """
     record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None
     strategy = Strategy(probation_ms=_PROBATION_MS)
@@ -390,7 +393,10 @@ def _roll_out(cluster: ManualCluster, config: Config) -> None:
 
 
 def _advance(cluster: ManualCluster, config: Config) -> None:
-    """Install the second version everywhere, and stop before the configured commit."""
+    """Install the second version everywhere, and run the cluster to where the search begins.
+
+    That is just before the master stores the kind of decision that `config.begins_before` names.
+    """
     before, installed = (parse_version(text) for text in config.versions[:2])
     for name in cluster.hosts:
         cluster.install(name, installed, before)

@@ -44,7 +44,10 @@ def slow_link(fault: Injection, machine: Machine) -> None:
 
 
 def cut_locks(fault: Injection) -> bool:
-    """Cut one machine off from all lock servers but the store."""
+    """Cut one machine off from the servers that vote on the master's lock, except the store.
+
+    Return False if the fault could not happen, for example because there are no such servers.
+    """
     return bool(fault.world.locks) and cut(fault, ("locks_cut",))
 
 

@@ -73,7 +73,9 @@ def arm(fault: Injection) -> bool:
 def arm_at(fault: Injection, point: str) -> bool:
     """Make the next machine that reaches the named crash point crash, pause or fail there.
 
-    At a commit, an operator may set a hold instead.
+    A crash point is the moment just before or after a node changes something outside itself. If
+    that change is a decision of the master, an operator may instead forbid the acting version to
+    rise at that moment.
     """
     actions = ["crash", "pause"]
     if not point.endswith(" drain"):  # waiting for operations to end cannot fail
@@ -132,7 +134,11 @@ def end_program(fault: Injection) -> bool:
 
 
 def fail_once_everywhere(fault: Injection, counter: str) -> bool:
-    """Make the next hook ("hook_fails") or upgrade step ("step_fails") fail on each machine."""
+    """Make the next hook or the next upgrade step fail on each machine.
+
+    `counter` is "hook_fails" or "step_fails". A hook is a function, such as a migration, that the
+    master runs once for the cluster.
+    """
     for machine in fault.world.machines.values():
         setattr(machine, counter, 1)
     return bool(fault.world.machines)

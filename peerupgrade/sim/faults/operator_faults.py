@@ -1,4 +1,8 @@
-"""Operators, who act at bad moments: they replace software, set holds, exclude, downgrade."""
+"""Simulated operators, who act at bad moments.
+
+They replace software, keep the acting version from rising, exclude members, and downgrade. Each
+action returns False if it could not happen in the current state.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,10 @@ from peerupgrade.sim.orchestrator import BUDGET, Orchestrator
 
 
 def _around(*kinds: DecisionKind) -> tuple[str, ...]:
-    """Return the names of the crash points just before and after these kinds of commits."""
+    """Name the moments just before and after the master stores these kinds of decisions.
+
+    These moments are crash points, at which the simulator can make a node fail.
+    """
     return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
 
 
@@ -88,7 +95,10 @@ def replace_in_place(fault: Injection) -> bool:
 
 
 def put_back(fault: Injection) -> bool:
-    """Install any older release without draining; perhaps install the newer one again soon."""
+    """Install an older release on a random node, without taking it out of service first.
+
+    Sometimes the newer release is installed again soon. Return False if no node can go back.
+    """
     machines = [m for m in fault.world.machines.values() if m.version and m.place == m.name]
     if not machines:
         return False
@@ -136,7 +146,7 @@ def _install_next_agent(fault: Injection, machine: Machine) -> None:
 
 
 def release(fault: Injection) -> bool:
-    """Release the operator's hold on the acting version; return whether there was one."""
+    """End an operator's order not to raise the acting version; return whether there was one."""
     record = fault.world.store.state.record
     fault.world.release_hold()
     return record is not None and record.hold is not None
@@ -157,7 +167,7 @@ def freeze(fault: Injection) -> bool:
 
 
 def repartition(fault: Injection) -> bool:
-    """Divide the shared data into another number of partitions."""
+    """Ask the cluster to split its shared data into another number of parts (partitions)."""
     world = fault.world
     if not world.config.writes:
         return False
@@ -179,7 +189,10 @@ def _set_freezes(fault: Injection, freezes: tuple[Freeze, ...]) -> None:
 
 
 def roll_back(fault: Injection) -> bool:
-    """Roll back every machine that has more than the acting version."""
+    """Put the previous release back on running nodes whose release is above the acting version.
+
+    Return False if there is no node that can go back.
+    """
     record = fault.world.store.state.record
     if record is None or record.acting is None:
         return False
@@ -281,7 +294,10 @@ def orchestrate(fault: Injection) -> bool:
 
 
 def roll_out(fault: Injection) -> bool:
-    """Start a rollout with random options: an upgrade, a restart, or back to the acting version."""
+    """Start a rollout with random options; return False if none was started.
+
+    It is an upgrade, a restart of all nodes, or a return to the release of the acting version.
+    """
     world, record = fault.world, fault.world.store.state.record
     newer = [
         release
@@ -322,7 +338,10 @@ def _carefully(fault: Injection) -> Strategy:
 
 
 def _doubt(fault: Injection, looks: int) -> None:
-    """Watch for the trial period (probation) of a rollout, and perhaps roll back or pause in it."""
+    """Wait for a rollout's trial period (probation), and perhaps roll back or pause during it.
+
+    The cluster is looked at up to `looks` more times.
+    """
     record = fault.world.store.state.record
     if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
         stop = commands.AbortRollout("operator", "errors", rollback=True)
@@ -478,7 +497,7 @@ def hold(fault: Injection) -> bool:
 
 
 def hold_for_a_while(fault: Injection) -> bool:
-    """Set a hold on the acting version that expires by itself within a few seconds."""
+    """Keep the acting version from rising, by an order that expires within a few seconds."""
     if not fault.world.store.up:
         return False
     until_ms = fault.world.store.now_ms(fault.world.agenda.now_s) + fault.rng.randint(200, 4000)

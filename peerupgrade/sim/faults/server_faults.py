@@ -51,7 +51,7 @@ def split(fault: Injection) -> bool:
 
 
 def rename(fault: Injection) -> bool:
-    """Change the replication id, as when a server is promoted; no connection breaks."""
+    """Change the store's Redis replication id, as a promotion does, but break no connection."""
     fault.world.store.rename()
     return True
 
@@ -81,7 +81,10 @@ def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
 
 
 def lose_replica_of_partition(fault: Injection) -> bool:
-    """Cut off the replica of a partition: none of its writes is durable for a while."""
+    """Cut off the replica of one server of shared data, so that no write there is durable.
+
+    The replica returns after a while.
+    """
     if not (fault.world.partitions and fault.world.config.with_replica):
         return False
     fault.unset_for_a_while(fault.rng.choice(fault.world.partitions), "replica_up", 0.5, 5.0)
@@ -89,7 +92,7 @@ def lose_replica_of_partition(fault: Injection) -> bool:
 
 
 def fill_partition(fault: Injection) -> bool:
-    """Fill the memory of a partition's server: it refuses writes for a while."""
+    """Fill the memory of one server of shared data, so that it refuses writes for a while."""
     if not fault.world.partitions:
         return False
     fault.set_for_a_while(fault.rng.choice(fault.world.partitions), "full", True, 0.5, 5.0)

@@ -111,7 +111,11 @@ class SimApplication:
         self.network.request(machine, requests.Fetch(COLLECTION, (key,)), answered)
 
     def _is_protected(self, machine: Machine) -> bool:
-        """True if a node's reads must be current: it is a member, and uses the current primary."""
+        """True if a node's reads of shared data are guaranteed to return the newest write.
+
+        That is so if the node is a member, and does not use a store server that a failover has
+        replaced.
+        """
         member = self.world.store.state.members.get(machine.name)
         node = machine.node
         return (
@@ -124,7 +128,8 @@ class SimApplication:
     def drain(self, machine: Machine, effect: Drain) -> None:
         """Tell the node once its program's operations under the previous version have ended.
 
-        Only then may the node confirm a version (R15), or the end of provisional behaviour (R37).
+        Only then may the node confirm a new acting version (R15), or that it no longer uses new
+        behaviour that was on trial (R37).
         """
         operations, behaviour = machine.operations, effect.behaviour
         report = partial(

@@ -1,4 +1,6 @@
-"""The application's hooks (`before` and `migration`), in units that are saved one by one.
+"""Simulates hooks: functions, such as migrations, that the master runs once for the cluster.
+
+A hook (`before` or `migration`) works in units that are saved one by one.
 
 Another machine can continue from the last saved unit. A hook fails when a fault makes it fail, or
 when the store refuses its save. A hook that is no longer wanted continues all the same: the store
@@ -30,7 +32,10 @@ _UNIT_S = (0.0, 0.3)
 
 
 def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
-    """Return the versions that a release has hooks for, by phase: none above its own."""
+    """Return the versions for which a simulated release has run-once functions (hooks).
+
+    The keys are the phases `before` and `migration`. No version is newer than the release itself.
+    """
     every = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
     return {
         phase: frozenset(version for version in map(parse_version, texts) if version <= release)
@@ -53,7 +58,10 @@ class HookRunner:
     rng: Random
 
     def begin(self, machine: Machine, effect: RunHooks) -> None:
-        """Run the hooks that a master asks for, continuing from their progress in the store."""
+        """Run the migrations or other run-once functions (hooks) that a master asks for.
+
+        They continue from the progress that is saved in the store.
+        """
         run = _Run(machine, effect)
         self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
 

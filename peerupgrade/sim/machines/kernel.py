@@ -75,7 +75,7 @@ class WorldConfig:
 
 @dataclass(frozen=True, slots=True)
 class Trap:
-    """A fault that strikes the next machine to reach a given point, such as a commit."""
+    """A fault that strikes the next machine to reach a given point, such as a write to disk."""
 
     action: str  # "crash", "pause", "fail"; or "hold": an operator sets a hold at that moment
     duration_s: float
@@ -124,11 +124,14 @@ class Kernel(ABC):
 
     @property
     def partitions(self) -> list[SimStore]:
-        """The simulated servers that hold partitions of the shared data, and nothing else."""
+        """The simulated servers that hold parts of the shared data, and nothing else."""
         return list(self.places.values())
 
     def server_of(self, place: Place | None) -> SimStore:
-        """Return a data partition's server, creating it if needed; for None, the main store."""
+        """Return the server for one part of the shared data, creating it if needed.
+
+        For None, return the main store.
+        """
         if place is None:
             return self.store
         if place not in self.places:
@@ -137,7 +140,10 @@ class Kernel(ABC):
 
     @property
     def data_stores(self) -> list[SimStore]:
-        """The servers with the shared data, those of the newest layout last."""
+        """The simulated servers that hold shared data.
+
+        While the data is being moved to other servers, the old ones come first.
+        """
         record = self.store.state.record
         if record is not None and record.acting is not None:  # a new cluster may give way
             # What the store has lost, the nodes still know.
@@ -310,7 +316,7 @@ class Kernel(ABC):
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
     def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:
-        """Trigger and return the fault that waits "before" or "after" this effect, if any."""
+        """Trigger and return the fault that waits "before" or "after" a node's action, if any."""
         name = deed(effect)
         trap = self.traps.pop(f"{when} {name}", None) if name else None
         if trap is None:
@@ -331,7 +337,7 @@ class Kernel(ABC):
         return trap
 
     def release_hold(self) -> None:
-        """Release the hold on the acting version as an operator, if the store is up."""
+        """Let the acting version rise again, as `peerupgrade release` does, if the store is up."""
         if self.store.up:
             self.execute(ReleaseHold("operator"), "operator")
 
@@ -368,7 +374,10 @@ class Kernel(ABC):
 
 
 def _is_answer(event: inputs.Input) -> bool:
-    """True for a verified store's reply to one of the node's requests about its membership."""
+    """True if an input is the store's reply to one of the node's requests about its membership.
+
+    Replies do not count while the store may have lost writes and the members have not checked it.
+    """
     if (
         not isinstance(event, inputs.StoreReplied)
         or event.requester is not effects.Requester.MEMBERSHIP
@@ -384,7 +393,7 @@ def _is_answer(event: inputs.Input) -> bool:
 
 
 def _failure(effect: effects.Effect) -> inputs.Input:
-    """Return the input that reports the failure of an effect."""
+    """Return the input that tells a node that an action it asked for (an effect) has failed."""
     match effect:
         case effects.CallStore(requester=part, call=call):
             return inputs.StoreReplied(part, call, replies.Failed("the connection broke"), 0.0)

@@ -69,14 +69,15 @@ class GuardedOperations:
 
     @property
     def provisional(self) -> Version | None:
-        """The newest version that a running operation uses on trial, before the raise, or None."""
+        """The newest version that a running request uses on trial before it is active, or None."""
         shown = (behaviour.provisional for behaviour, count in self.running.items() if count)
         return max(filter(None, shown), default=None)
 
     def drained(self, behaviour: Behaviour) -> bool:
-        """True if all running operations behave as the given version, so it can be confirmed.
+        """True if all running requests of the program use the given version's behaviour.
 
-        A node must not confirm a version, or the end of a probation, before that (R15, R37).
+        Until then, a node must not confirm a new acting version (R15), or that it no longer uses
+        new behaviour that was on trial (R37).
         """
         return all(not count or other == behaviour for other, count in self.running.items())
 
@@ -184,7 +185,8 @@ class Machine:
 def operating_node(membership: Membership, draining: Version | None) -> OperatingNode:
     """Summarize an operating node's identity and versions for the checks of the invariants.
 
-    `draining` is the version whose provisional behaviour its running operations still show, if any.
+    `draining` is the version whose new behaviour was on trial and is still used by running
+    requests, if any.
     """
     config, record = membership.config, membership.record
     assert membership.operating is not None

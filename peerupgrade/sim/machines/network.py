@@ -194,7 +194,10 @@ class Network:
     # --- pub/sub ----------------------------------------------------------------------------------
 
     def send_to_master(self, machine: Machine, message: broadcasts.FloorAcknowledged) -> None:
-        """Publish a node's acknowledgement of a coming raise through the store, for the master."""
+        """Send the master a node's acknowledgement that the acting version is about to rise.
+
+        The message travels as a broadcast through the store.
+        """
         store = self._store_of(machine)
 
         def arrive() -> None:
@@ -284,7 +287,7 @@ def _record_in(reply: Reply) -> ClusterRecord | None:
 
 
 def _once(machine: Machine, answered: Callable[[_T], None]) -> Callable[[_T], None]:
-    """Return a callback that passes on the first answer, and only to the process that asked."""
+    """Wrap `answered`, so that it is called at most once, and not after the node has restarted."""
     life, done = machine.life, False
 
     def answer(reply: _T) -> None:

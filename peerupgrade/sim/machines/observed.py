@@ -29,7 +29,7 @@ class InputHandled:
 
 @dataclass(frozen=True, slots=True)
 class EffectEmitted:
-    """A node begins or stops operating, or emits an event."""
+    """A simulation event: a node begins or stops operating, or reports an event of its own."""
 
     machine: Machine
     effect: Operate | Emit
