@@ -36,7 +36,7 @@ class Store(Protocol):
         ...
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Publish a member's acknowledgement to the master, without waiting. It may be lost."""
+        """Send the master a member's confirmation of a version; do not wait. It may be lost."""
         ...
 
     async def history(self, count: int) -> list[dict[str, str]]:
@@ -78,7 +78,7 @@ class Store(Protocol):
 
 
 class LockServer(Protocol):
-    """One of the independent servers that elect the master, by granting a lock to one node.
+    """One of the independent servers whose lock elects the master, the node that decides.
 
     Attributes:
         failure: Why the last request was not answered; None if it was.
@@ -117,8 +117,8 @@ class Bus(Protocol):
         Args:
             receive: The function to call with each message, and with `Subscribed` after each
                 subscription.
-            members: Whether to follow the changes of members instead of those of the cluster
-                record.
+            members: Whether to follow the changes of members instead of those of the cluster's own
+                state, such as its versions.
         """
         ...
 

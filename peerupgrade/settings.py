@@ -440,7 +440,11 @@ class Settings:
             )
 
     def _make_ephemeral(self) -> None:
-        """Apply the defaults for a node in a short-lived container, and refuse `on_stop=stay`."""
+        """Apply the defaults for a node in a short-lived container.
+
+        Such a node never returns under its name, so `on_stop=stay`, which keeps a stopped node a
+        member, is refused.
+        """
         if self.on_stop == "stay":
             raise ConfigError(
                 "on_stop is stay, but an ephemeral node never returns", hint="remove on_stop"

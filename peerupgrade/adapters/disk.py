@@ -108,7 +108,7 @@ def is_in_use(directory: Path) -> bool:
 
 
 class NoDisk:
-    """A disk that saves nothing, for an ephemeral node, which never restarts under its name."""
+    """A disk that saves nothing, for a node in a short-lived container, which never restarts."""
 
     def load(self) -> PersistedState:
         """Return an empty state."""
@@ -170,7 +170,11 @@ class FileDisk:
             raise OSError(error.errno, where) from error
 
     def _create(self, payload: bytes) -> None:
-        """Replace the state file by a new one, with the payload in the first of its two slots."""
+        """Replace the state file by a new one that holds the payload.
+
+        The file has room for two copies of the state, which later saves overwrite alternately. The
+        payload becomes the first copy.
+        """
         self._close_file()
         blocks = -(-(_OVERHEAD_BYTES + len(payload)) // _BLOCK_BYTES)
         self._number, self._slot_bytes = 0, 2 * blocks * _BLOCK_BYTES  # with room to grow

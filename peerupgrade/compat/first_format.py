@@ -51,7 +51,7 @@ _TURN_STATES = {"runs": "running", "waits": "waiting"}
 
 
 def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[dict[str, str]]:
-    """Convert a cluster's stored state, members and hook progress from the format of 0.1.0.
+    """Convert a cluster's stored state, members and migration progress from the format of 0.1.0.
 
     Raises:
         DataError: A value cannot be read.
@@ -71,7 +71,11 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
 
 
 def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
-    """Add the list of hooks for the upgrade in progress, which a record of 0.1.0 lacks."""
+    """Add the list of once-per-upgrade functions that are due to a cluster state of 0.1.0.
+
+    That release did not store the list, so it is collected from what the members have registered
+    for the upgrade in progress.
+    """
     if record.data is None or record.floor is None:
         return record
     announced = {

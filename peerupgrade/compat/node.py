@@ -144,7 +144,7 @@ else:
 
 
 class _SavesProgress(Protocol):
-    """The methods by which the deprecated `StepContext` methods save a hook's progress."""
+    """The methods by which the deprecated `StepContext` methods save a migration's progress."""
 
     async def save(self, **changes: Any) -> None: ...
 
@@ -157,13 +157,13 @@ class OldStepContext:
     _progress: _SavesProgress
 
     async def begun(self) -> None:
-        """Record in the store that the hook has started, so that operators can see it."""
+        """Record in the store that this once-per-upgrade function has started, for operators."""
         await self._progress.save()
 
     async def finished(self) -> None:
-        """Record in the store that the hook has succeeded."""
+        """Record in the store that this once-per-upgrade function has succeeded."""
         await self._progress.save(finished=True, failure="")
 
     async def failed(self, error: Exception) -> None:
-        """Record in the store why the hook has failed, so that operators can see it."""
+        """Record in the store why this once-per-upgrade function has failed, for operators."""
         await self._progress.save_failure(error)

@@ -112,9 +112,10 @@ class Access:
 class Collection:
     """A key-value collection of records that all nodes share. `Node.collection` returns one.
 
-    Writes use the format of the operating version; reads accept every registered format. Keys are
-    text. All methods raise `UnavailableError` if the store does not answer; a write may have been
-    done nevertheless. Other threads can call them, too, each in an event loop of its own.
+    Writes use the format of the version that the node behaves as; reads accept every registered
+    format. Keys are text. All methods raise `UnavailableError` if the store does not answer; a
+    write may have been done nevertheless. Other threads can call them, too, each in an event loop
+    of its own.
     """
 
     def __init__(self, name: str, access: Access) -> None:
@@ -155,7 +156,7 @@ class Collection:
         """The format that a write would use now, named after the version that introduced it.
 
         Raises:
-            StaleVersionError: The node does not operate now.
+            StaleVersionError: The node may not serve now.
         """
         _, operating = self._writer()
         return self.formats.written_at(operating)
@@ -176,7 +177,8 @@ class Collection:
     async def get_many(self, keys: Iterable[str]) -> dict[str, Record]:
         """Return the records that exist for these keys, by key.
 
-        Keys in the same partition are read together.
+        Keys that are stored in the same partition (a part of the data, on one server) are read
+        together.
 
         Raises:
             DataError: The format of a record is not registered.
@@ -191,8 +193,8 @@ class Collection:
     async def scan(self, count: int = 100) -> AsyncIterator[Record]:
         """Iterate over all records, each once, in no particular order.
 
-        Records that are written or deleted during the scan may be missing. While the number of
-        partitions changes, a record may be returned twice.
+        Records that are written or deleted during the scan may be missing. While the data is being
+        split into another number of partitions, a record may be returned twice.
 
         Args:
             count: The approximate number of records per request.
@@ -242,7 +244,8 @@ class Collection:
             StaleVersionError: The node does not operate, or has not followed a new acting version
                 within seconds; nothing was written.
             ConflictError: The record has another stamp; nothing was written.
-            DataError: The value cannot be converted to the format of the operating version.
+            DataError: The value cannot be converted to the format of the version that the node
+                behaves as.
         """
         batch = self.batch()
         batch.put(key, value, ttl_s=ttl_s, expect=expect, format=format)
@@ -260,7 +263,10 @@ class Collection:
         return WriteBatch(self)
 
     async def write(self, changes: Sequence[_Change]) -> tuple[int, ...]:
-        """Apply the changes of a batch atomically, and return the new stamps of the documents."""
+        """Apply the changes of a batch atomically, and return each document's new stamp.
+
+        A stamp is a number that changes with every write of the document.
+        """
         if len(changes) > _CHANGES_MAX:
             raise DataError(
                 f"a batch for {self.name!r} has {len(changes):,} changes, but at most"
@@ -448,7 +454,8 @@ class WriteBatch:
         Each `expect` refers to the state before the batch.
 
         Returns:
-            The new stamps of the records, in the order of the changes; 0 for deleted ones.
+            The new stamps of the records (numbers that change with every write), in the order of
+            the changes; 0 for deleted ones.
 
         Raises:
             StaleVersionError, ConflictError, DataError: These are raised as in `Collection.put`,

@@ -2,8 +2,8 @@
 
 Theory of operation: a program works with values in the newest format that it knows. When it reads a
 document, the value is decoded in the format of the document, then upgraded step by step. When it
-writes, the value is downgraded step by step to the format of the operating version, then encoded.
-The payload of a document is the encoded value in msgpack: see `types`.
+writes, the value is downgraded step by step to the format of the version that the node behaves as,
+then encoded. The payload of a document is the encoded value in msgpack: see `types`.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ class Formats:
     """The registered data formats of one collection, and the conversions between them.
 
     Attributes:
-        is_plain: Whether values are written and read without their types, at every protocol level.
+        is_plain: Whether values are written and read without types such as dates, even if all
+            members could read them.
     """
 
     def __init__(

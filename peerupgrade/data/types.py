@@ -1,7 +1,8 @@
 """Encodes values as msgpack so that dates, decimals, tuples and the like keep their types.
 
 msgpack has numbers of 64 bits, strings, lists, dicts and times with a time zone. Every other type
-here is an extension of it, which releases before protocol level 3 cannot read.
+here is an extension of it, which older releases of peerupgrade (before protocol level 3) cannot
+read.
 """
 
 from __future__ import annotations

@@ -10,7 +10,8 @@ Theory of operation: a revision that belongs to an upgrade names its version and
 
 Expansions and backfills are `before` migrations: they run before the acting version rises, while
 all programs still use the old columns. Contractions are the last migrations: they run after every
-member has settled, when nothing uses the old columns any longer. The data version rises after them.
+member has confirmed the new version, when nothing uses the old columns any longer. Only then does
+the data version rise, which promises that no older data is left.
 
 The master's epoch, a number that grows with each new master, serves as a fencing token. Each
 transaction begins by writing it to a row of `peerupgrade_fence`. The row refuses a lower epoch, and
@@ -80,8 +81,10 @@ _EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
 class Schema:
     """Runs Alembic revisions that name a release and a phase as part of the cluster's upgrade.
 
-    Create it before the node starts. `alembic upgrade head` prepares a new database, and leaves the
-    contractions of an existing one to the cluster: see `alembic_commands`.
+    The phase is `expand`, for additions that run before the acting version rises, or `contract`,
+    for removals that run once no node uses the old schema. Create the `Schema` before the node
+    starts. `alembic upgrade head` prepares a new database, and leaves the contractions of an
+    existing one to the cluster: see `alembic_commands`.
 
     Args:
         node: A node that has not started.
@@ -306,7 +309,10 @@ class Schema:
                 connection.execute(_FENCE.insert().values(cluster=cluster, epoch=0))
 
     def _enter(self, connection: Connection, epoch: int) -> None:
-        """Write the master's epoch as a fencing token, so that a replaced master changes nothing.
+        """Write this master's number to the database, so that a replaced master can change nothing.
+
+        The number (the epoch) grows with each new master, and the database refuses a lower one. It
+        thus serves as a fencing token.
 
         Raises:
             RefusedError: This master was replaced.

@@ -3,8 +3,9 @@
 Alembic loads this module as a plugin. Containers run `alembic upgrade head` when they start, while
 others still have the earlier release. So the command then
 
-- leaves contractions to the cluster. It marks them as applied, and as due in the table
-  `peerupgrade_revisions`; `Schema` runs them later. Only a new database gets them at once.
+- leaves contractions (revisions that remove old columns) to the cluster. It marks them as applied,
+  and as due in the table `peerupgrade_revisions`; `Schema` runs them later. Only a new database
+  gets them at once.
 - changes nothing if the database has an expansion of a later release.
 - takes `head` for `heads`, because each contraction is a head of its own; so does `alembic stamp`.
 - waits while another container does the same (PostgreSQL).
@@ -320,8 +321,9 @@ def _is_labelled(script: Script) -> bool:
 def label(script: Script) -> tuple[str, str]:
     """Return the release and the phase that an Alembic revision declares, or two empty strings.
 
-    Call this only in projects that use peerupgrade, where half a label is a mistake that would let
-    a contraction run at once.
+    The phase says whether the revision adds to the schema (`expand`) or removes from it
+    (`contract`). Call this only in projects that use peerupgrade. There, declaring only one of the
+    two is a mistake that would let a removal run at once.
 
     Raises:
         ConfigError: The revision has only one of the two, or an unknown phase.
@@ -341,7 +343,8 @@ def label(script: Script) -> tuple[str, str]:
 def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..., None]:
     """Wrap a revision's `upgrade` function so that it also records its phase in the database.
 
-    Pass None for a contraction that is left to the cluster. It is then only recorded as due.
+    Pass None for a revision that removes old columns and that the cluster is to run later. The
+    revision is then only recorded as due.
     """
     release, phase = label(script)
     if not phase:
@@ -370,7 +373,8 @@ def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..
 def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Callable[..., None]:
     """Wrap a revision's `downgrade` function so that it also deletes the recorded phase.
 
-    A contraction that is still due has never run, so its `downgrade` is skipped.
+    A revision that removes old columns, but is recorded as still due, has never run, so its
+    `downgrade` is skipped.
     """
 
     @wraps(downgrade)
@@ -394,7 +398,11 @@ def _forget(script: Script) -> None:
 
 
 def phases(connection: Connection) -> dict[str, str]:
-    """Return the phase (expand, contract or due) that a database records for each revision."""
+    """Return the phase (expand, contract or due) that a database records for each revision.
+
+    `expand` marks a revision that has added to the schema, `contract` one that has removed from it,
+    and `due` a removal that the cluster has yet to run.
+    """
     if not inspect(connection).has_table(_TABLE.name):
         return {}
     return {row.revision: row.phase for row in connection.execute(select(_TABLE))}
@@ -408,7 +416,8 @@ def _connection(context: MigrationContext) -> Connection | None:
 def _all_heads(scripts: ScriptDirectory, wanted: str) -> str:
     """Translate the Alembic target `head` to `heads` if the project has contracting revisions.
 
-    Each contraction is a head of its own. A target such as `branch@head` is translated, too.
+    Each such revision, which removes what only an older release needed, is a head of its own. A
+    target such as `branch@head` is translated, too.
     """
     branch, at, name = wanted.rpartition("@")
     has_more = name == "head" and any(

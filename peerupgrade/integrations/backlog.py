@@ -2,10 +2,10 @@
 
 Theory of operation: a job is written for the version that its sender operates at, and may wait in a
 queue while the cluster is upgraded. So each one is recorded in a collection, with that version. The
-store refuses a record of a sender that has missed a raise. Once every member has settled at a new
-version, no job of an older one can appear any more, and a migration waits for the remaining ones.
-The data version rises after it, and only then is a release admitted that does not support the older
-version.
+store refuses a record of a sender that has missed a rise of the acting version. Once every member
+has confirmed a new version, no job of an older one can appear any more, and a migration waits for
+the remaining ones. The data version, which promises that no older data is left, rises after that
+migration, and only then is a release admitted that does not support the older version.
 
 A job that is sent again, such as a retry, keeps its version and its record. A record expires, so
 that a lost job does not hold the upgrade for ever. Only its queue can tell a lost job from a late
@@ -58,7 +58,8 @@ class Backlog:
     def drain_before(self, version: str) -> None:
         """Keep the upgrade to `version` from completing until all older jobs are done.
 
-        The data version stays below `version` until then.
+        The data version, which promises that no older data is left, stays below `version` until
+        then.
 
         Call this for each version that has changed the format of jobs, before the node starts.
         """

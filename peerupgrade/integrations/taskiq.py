@@ -143,7 +143,7 @@ class NodeMiddleware(TaskiqMiddleware):
         return self.broker.is_worker_process or self.broker.is_scheduler_process
 
     async def pre_send(self, message: TaskiqMessage) -> TaskiqMessage:
-        """Label a job with the version that it was made under."""
+        """Label a job with the version that its sender behaved as when the job was created."""
         delay_s = max(float(message.labels.get(label) or 0) for label in _DELAYS_S)
         message.labels.update(await self._labels(message.labels, delay_s))
         return message
@@ -200,7 +200,10 @@ class NodeMiddleware(TaskiqMiddleware):
         return message
 
     async def post_execute(self, message: TaskiqMessage, result: TaskiqResult[Any]) -> None:
-        """End the job's guarded operation; it leaves the backlog unless it was queued again."""
+        """End the job's guard, and stop tracking the job in the backlog unless it was queued again.
+
+        The guard has kept the job at one version while it ran.
+        """
         stack, headers = self._guards[asyncio.current_task()].pop()
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
             headers.clear()  # the job waits in the queue again, so it stays in the backlog

@@ -2,8 +2,8 @@
 
 The simulator, the exploration of small worlds and the checker of real runs call these after every
 event; production code does not. Each returns None, or a message that begins with the invariant's
-number, such as S1. The guide lists them in `guarantees.md`. A docstring that begins with such a
-number states what must hold.
+number, such as S1. The guide lists them in `guarantees.md`. Each function's docstring says what
+must hold, and the message describes the violation.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ActingOrder: TypeAlias = tuple[int, str]  # see `ClusterRecord.acting_order`
 
 
 class OperatingNode(Struct, frozen=True):
-    """A node that operates at this moment."""
+    """A node that is serving at this moment, with the version that it behaves as."""
 
     id: str
     start: tuple[str, int]  # its token and incarnation
@@ -45,7 +45,7 @@ class OperatingNode(Struct, frozen=True):
 def acting_not_above_installed(
     record: ClusterRecord | None, operating: Sequence[OperatingNode]
 ) -> str | None:
-    """S1: the acting version is installed on every operating member."""
+    """Check that every serving member has the acting version or a newer one installed (S1)."""
     if record is None or record.acting is None:
         return None
     for node in operating:
@@ -55,7 +55,10 @@ def acting_not_above_installed(
 
 
 def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
-    """S3: every node operates at a version between its lowest supported and its installed one."""
+    """Check that every serving node behaves as a version that its release supports (S3).
+
+    That is a version between its lowest supported and its installed one.
+    """
     for node in operating:
         if not node.lowest <= node.version <= node.installed:
             return (
@@ -66,7 +69,7 @@ def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def mutually_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """S7: every operating node supports the versions of all others."""
+    """Check that every serving node supports the versions that all others behave as (S7)."""
     if len(operating) < 2:
         return None
     newest = max(operating, key=lambda node: node.version)
@@ -82,7 +85,11 @@ def mutually_understood(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """S24: every operating node speaks the protocol levels that the others use."""
+    """Check that every serving node understands the protocol that the others use (S24).
+
+    A protocol level numbers the features of peerupgrade's own protocol, which grow with its
+    releases.
+    """
     used = {node.level: node.id for node in operating}
     for node in operating:
         lowest, highest = node.levels
@@ -93,7 +100,11 @@ def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """S27: while one node tries out a version's behaviour, all operating nodes have it."""
+    """Check that all serving nodes have a release installed while any node tries it out (S27).
+
+    A node tries out a release by turning its behaviour on provisionally, before the acting version
+    rises.
+    """
     trying = [node for node in operating if node.provisional is not None]
     for node in operating if trying else ():
         for other in trying:
@@ -108,9 +119,9 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
 def runs_as_member(
     node_id: str, supported: tuple[Version, Version], acting: Version | None, *, has_left: bool
 ) -> str | None:
-    """S31: a program that runs before the store confirms its node is safe to run.
+    """Check that a program may safely run before the store has confirmed its node (S31).
 
-    Its node must still be a member, and it must support the acting version.
+    Its node must still be a member, and the program must support the acting version.
 
     Args:
         node_id: The unconfirmed node.
@@ -130,14 +141,20 @@ def runs_as_member(
 
 
 def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> str | None:
-    """S34: a program that keeps running during its node's upgrade has the acting version."""
+    """Check that a program left running during its node's upgrade uses the acting version (S34).
+
+    `told` identifies the version that the program was last told to behave as.
+    """
     if told == acting:
         return None
     return f"S34: the program of {node_id} goes on at {told}, the cluster acts at {acting}"
 
 
 def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> str | None:
-    """S6: every operating node can read the oldest data."""
+    """Check that every serving node can read the oldest format that shared data may have (S6).
+
+    `data` is the version that introduced that format.
+    """
     if data is None:
         return None
     for node in operating:
@@ -149,7 +166,7 @@ def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> s
 def documents_readable(
     formats: Collection[Version], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """S6: every operating node can read the formats of all stored documents."""
+    """Check that every serving node can read the formats of all stored documents (S6)."""
     for node in operating:
         for format_ in formats:
             if not node.lowest <= format_ <= node.installed:
@@ -161,7 +178,10 @@ def documents_readable(
 
 
 def no_older_document(data: Version | None, formats: Collection[Version]) -> str | None:
-    """S9: no document is older than the data version."""
+    """Check that no stored document has a format older than the data version (S9).
+
+    The data version, `data`, is the cluster's promise that no data in an older format is left.
+    """
     oldest = min(formats, default=None)
     if data is not None and oldest is not None and oldest < data:
         return f"S9: the data version is {data}, a record is in format {oldest}"
@@ -169,7 +189,10 @@ def no_older_document(data: Version | None, formats: Collection[Version]) -> str
 
 
 def converted_once(key: str, brought_through: Sequence[Version], format_: Version) -> str | None:
-    """S11: a document is converted to each format once, and ends in the format it names."""
+    """Check that a document was converted to each format only once, in ascending order (S11).
+
+    The last of these formats must be `format_`, the one that the document is marked with.
+    """
     for before, after in pairwise(brought_through):
         if after <= before:
             return f"S11: record {key} was converted to {after} after {before}"
@@ -181,21 +204,25 @@ def converted_once(key: str, brought_through: Sequence[Version], format_: Versio
 
 
 def no_write_lost(key: str, found: int | None, written: int | None) -> str | None:
-    """S11: a document contains its newest write. Writes are identified by numbers."""
+    """Check that a document contains its newest write (S11). Writes are identified by numbers."""
     if found != written:
         return f"S11: record {key} holds write {found}, the newest is {written}"
     return None
 
 
 def newest_is_read(key: str, found: int | None, possible: Collection[int | None]) -> str | None:
-    """S28: a read returns the newest write of a document, or one made during the read."""
+    """Check that a read returned a document's newest write, or one made during the read (S28)."""
     if found not in possible:
         return f"S28: record {key} was read with write {found}, the newest are {possible}"
     return None
 
 
 def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> str | None:
-    """S29: a verified store has not forgotten to which partitions its members have written."""
+    """Check that a recovered store still knows where members have written shared data (S29).
+
+    The layout numbers the ways in which the data has been split across servers. The store's number
+    must not be lower than the one that a member has saved in `persisted`.
+    """
     if persisted is None or persisted.generation != record.generation:
         return None
     if persisted.layout > record.layout:
@@ -206,7 +233,7 @@ def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> st
 def excluded_never_operates(
     excluded: Collection[tuple[str, int]], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """S8: a start of a node that was excluded never operates again."""
+    """Check that a node process that was removed from the cluster never serves again (S8)."""
     for node in operating:
         if node.start in excluded:
             return f"S8: {node.id} operates although incarnation {node.start[1]} was excluded"
@@ -217,7 +244,7 @@ def excluded_never_operates(
 
 
 def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> str | None:
-    """S2: the acting version falls only by a requested downgrade."""
+    """Check that the acting version falls only by a requested downgrade (S2)."""
     if before is None:
         return None
     if after.acting_order < before.acting_order:
@@ -229,7 +256,7 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
 
 
 def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
-    """S6: once all members have confirmed a downgrade, no document has a newer format.
+    """Check that no document has a newer format once all members have confirmed a downgrade (S6).
 
     `formats` are those of the stored documents.
     """
@@ -244,9 +271,10 @@ def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> st
 def epoch_given_once(
     given: Mapping[tuple[str, int], str], generation: str, epoch: int, token: str
 ) -> str | None:
-    """S4: no two masters get the same epoch.
+    """Check that no two masters get the same epoch, the number that orders the masters (S4).
 
-    `given` has the token of the master for each cluster generation and epoch so far.
+    `given` has the identifying token of the master for each cluster id (generation) and epoch so
+    far.
     """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
@@ -255,14 +283,21 @@ def epoch_given_once(
 def revision_written_once(
     written: Collection[tuple[str, int, int]], generation: str, epoch: int, revision: int
 ) -> str | None:
-    """S4: no two cluster records are written with the same epoch and revision."""
+    """Check that no two writes of the cluster's state have the same epoch and revision (S4).
+
+    The epoch numbers the masters, and the revision numbers the changes of the state.
+    """
     if (generation, epoch, revision) in written:
         return f"S4: epoch {epoch} and revision {revision} were written twice"
     return None
 
 
 def commits_ascend(latest: tuple[int, int], epoch: int, revision: int) -> str | None:
-    """S4: in a sequence of commits, each has a higher epoch or revision than the one before."""
+    """Check that each write of the cluster's state is ordered after the previous one (S4).
+
+    It must have a higher epoch (the master's number), or the same epoch and a higher revision (the
+    number of the change). `latest` has both numbers of the previous write.
+    """
     if (epoch, revision) <= latest:
         return f"S4: epoch {epoch} and revision {revision} come after {latest[0]} and {latest[1]}"
     return None
@@ -271,10 +306,11 @@ def commits_ascend(latest: tuple[int, int], epoch: int, revision: int) -> str | 
 def node_never_falls_back(
     node_id: str, highest: ActingOrder | None, reached: ActingOrder, *, store_lost: bool
 ) -> str | None:
-    """S5: a node's operating version never falls; S10: not even if the store has lost writes.
+    """Check that a node never falls back to an earlier acting version than it has used (S5).
 
-    `highest` and `reached` are the `acting_order` of the newest record by which the node has
-    operated, and of the one by which it operates now.
+    This must hold even if the store has lost writes (S10). `highest` is the latest acting version
+    that the node has used, and `reached` is the one that it uses now. Both are given as an
+    `acting_order`, in which a requested downgrade counts as later.
     """
     if highest is None or reached >= highest:
         return None
@@ -285,7 +321,7 @@ def node_never_falls_back(
 def persisted_before_operating(
     node_id: str, version: Version, remembered: ClusterRecord | None
 ) -> str | None:
-    """S5, by R11: a node operates only at a version that is on its disk."""
+    """Check that a node behaves only as a version that it has saved on its disk (S5, by R11)."""
     if remembered is None or remembered.acting is None:
         return f"S5: {node_id} operates at {version}, but its disk has no record"
     if remembered.acting < version and not remembered.downgrades:
@@ -294,14 +330,17 @@ def persisted_before_operating(
 
 
 def no_raise_while_held(held: bool, before: Version | None, after: Version | None) -> str | None:
-    """S12: the acting version does not rise after a hold was acknowledged."""
+    """Check that the acting version does not rise while an operator has forbidden that (S12).
+
+    `held` says whether the store has acknowledged such an order, which is called a hold.
+    """
     if held and before is not None and after is not None and after > before:
         return f"S12: raised to {after} although a hold was acknowledged"
     return None
 
 
 def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str | None:
-    """S13: the acting version never passes a member that was not excluded.
+    """Check that the acting version never rises above a member's installed version (S13).
 
     `registered` has the versions installed on the running members, whether they serve or not.
     """
@@ -312,14 +351,17 @@ def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str 
 
 
 def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -> str | None:
-    """S22: the store knows what is installed on a member once they have communicated (R31, R32)."""
+    """Check that the store knows which version is installed on a member (S22).
+
+    This must hold once the member and the store have communicated (R31, R32).
+    """
     if recorded != installed:
         return f"S22: {node_id} has {installed} installed, the store says {recorded}"
     return None
 
 
 def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str | None:
-    """S14: a raise locks out no member that is stopped.
+    """Check that the acting version has not risen above the release of a stopped member (S14).
 
     `stopped` has the versions with which these members will start again.
     """
@@ -330,9 +372,9 @@ def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str
 
 
 def no_raise_while_away(members: Iterable[Member]) -> str | None:
-    """S14: the acting version does not rise while a member is away (R26).
+    """Check that no member is away (stopped or being upgraded) when the acting version rises.
 
-    That member may return with an older version.
+    Such a member may return with an older version (S14, R26).
     """
     for member in members:
         if member.membership is MembershipState.AWAY:
@@ -341,14 +383,18 @@ def no_raise_while_away(members: Iterable[Member]) -> str | None:
 
 
 def within_budget(down: Collection[str], budget: int) -> str | None:
-    """S15: no more nodes are taken down with permission than the budget allows."""
+    """Check that no more nodes are taken down for upgrades at once than `budget` allows (S15)."""
     if len(down) > budget:
         return f"S15: {', '.join(sorted(down))} are down together, the budget is {budget}"
     return None
 
 
 def completion_is_true(record: ClusterRecord, members: Iterable[Member]) -> str | None:
-    """S16: an upgrade is reported complete only if it is."""
+    """Check that an upgrade that is reported as complete really is complete (S16).
+
+    Every member must have the acting version installed, every serving member must have confirmed
+    it, and no data in an older format may be left.
+    """
     for member in members:
         if member.installed != record.acting:
             return f"S16: complete, but {member.id} has {member.installed}"
@@ -361,14 +407,18 @@ def completion_is_true(record: ClusterRecord, members: Iterable[Member]) -> str 
 
 
 def completed_once(completed: Collection[str], completion: str) -> str | None:
-    """S16: an upgrade is reported complete once."""
+    """Check that an upgrade is reported as complete only once (S16)."""
     return f"S16: {completion} was reported complete twice" if completion in completed else None
 
 
 def hook_progresses(
     known: HookState | None, saved: HookState, epoch: int, newest_epoch: int
 ) -> str | None:
-    """S17: only the newest master saves a hook; its progress never falls, and it succeeds once."""
+    """Check a save of the progress of a hook, a function that runs once per upgrade (S17).
+
+    Only the newest master may save, the progress must never fall, and nothing may be saved after
+    the hook has succeeded.
+    """
     if epoch != newest_epoch:
         return f"S17: {saved.name} was saved in epoch {epoch}, the newest is {newest_epoch}"
     if known is not None and known.finished:
@@ -381,9 +431,10 @@ def hook_progresses(
 def hooks_have_run(
     job: Job, announced: Collection[Version], hooks: Iterable[HookState]
 ) -> str | None:
-    """S17: the hooks that a version requires have succeeded.
+    """Check that the hooks (once-per-upgrade functions) of a version have succeeded (S17).
 
-    `announced` has the versions for which any member had hooks of that phase since the raise began.
+    `announced` has the versions for which any member had hooks of the job's phase (before or after
+    the acting version rises) since this upgrade began.
     """
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
@@ -393,9 +444,9 @@ def hooks_have_run(
 
 
 def drained_before_install(node_id: str, member: Member | None, *, operates: bool) -> str | None:
-    """S18: nothing is installed on a node in service.
+    """Check that nothing is installed on a node while it is in service (S18).
 
-    `member` is the node as the store knows it, or None if the store is unverified.
+    `member` is the node as the store knows it, or None if the store may have lost writes.
     """
     if operates:
         return f"S18: software is installed on {node_id} while it operates"
@@ -405,9 +456,11 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
 
 
 def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | None) -> str | None:
-    """S21: the acting version does not rise while a rollout holds it.
+    """Check that the acting version does not rise while a rollout must keep it down (S21).
 
-    That is during a rollback, a downgrade, a pause, a bake time or a probation.
+    That is during a rollback, a downgrade, a pause, a bake time (in which all nodes must first run
+    the release for a while) or a probation (in which new behaviour is tried out, and can be taken
+    back).
 
     `before` is the cluster record before the change, and `after` is the acting version after it.
     """
@@ -434,7 +487,7 @@ def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | 
 def has_previous_version(
     node_id: str, had: Version, member: Member, *, is_readable: bool
 ) -> str | None:
-    """S30: after a rollback, a node that was upgraded serves with exactly what it had before.
+    """Check that after a rollback a node serves with exactly the release it had before (S30).
 
     Args:
         node_id: A node on which the rollout has begun to install its version.
@@ -454,14 +507,17 @@ def has_previous_version(
 
 
 def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None:
-    """S32: a task ends once every node has run it, except those that were skipped."""
+    """Check that a node has run a rollout's task, such as a restart, when the task ends (S32).
+
+    Nodes that were skipped are exempt.
+    """
     if has_run:
         return None
     return f"S32: the task {rollout.task!r} is over, and {node_id} has not run it"
 
 
 def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
-    """S33: a downgrade takes nodes down only after all have confirmed the lower version.
+    """Check that a downgrade takes no node down until all have confirmed the lower version (S33).
 
     `before` is the cluster record at the time when the node's upgrade was ordered.
     """
@@ -471,7 +527,10 @@ def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
 
 
 def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
-    """S33: a downgrade ends once no node has a newer version, except those that were skipped."""
+    """Check that a member has no newer version installed when a downgrade ends (S33).
+
+    Nodes that were skipped are exempt.
+    """
     if member.installed <= rollout.version:
         return None
     return f"S33: {rollout.title} is over, and {member.id} has {member.installed}"
@@ -480,7 +539,7 @@ def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
 def only_healthy_upgraded(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], given: Collection[str]
 ) -> str | None:
-    """S20: a node is upgraded only while all upgraded nodes are healthy.
+    """Check that a node is upgraded only while all upgraded nodes are healthy (S20).
 
     Args:
         rollout: The rollout just after `turn` was given, perhaps together with others.
@@ -503,7 +562,9 @@ def only_healthy_upgraded(
 def all_have_prepared(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], ready: Collection[str]
 ) -> str | None:
-    """S25: no node is taken down for an upgrade before all that serve have it ready.
+    """Check that no node is taken down until all serving nodes have the new release ready (S25).
+
+    A node gets a release ready in its step `prepare`, for example by downloading it.
 
     Args:
         rollout: The rollout just after `turn` was given, perhaps together with others.
@@ -529,11 +590,13 @@ def all_have_prepared(
 def nothing_upgraded_while_frozen(
     before: ClusterRecord, after: ClusterRecord, members: Mapping[str, Member], now_ms: int
 ) -> str | None:
-    """S26: in a freeze, no node is taken down for an upgrade, and the acting version does not rise.
+    """Check that no node is upgraded and the acting version does not rise during a freeze (S26).
+
+    A freeze is a period for which operators have forbidden upgrades.
 
     Args:
-        before: The record before a commit of the master.
-        after: The record that was committed.
+        before: The record before a write by the master.
+        after: The record that was written.
         members: The members at that moment.
         now_ms: The time of the commit, by the store's clock.
     """
@@ -556,7 +619,10 @@ def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
 
 
 def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | None:
-    """S23: the acting version does not rise while a required program is unhealthy (R33)."""
+    """Check that the acting version rises only while all required programs are healthy (S23).
+
+    A program is required if its node reports that its health must be waited for (R33).
+    """
     for member in members:
         required = member.health is not None and member.health.required
         if (
@@ -571,10 +637,11 @@ def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | No
 def rejected_release_is_gone(
     node_id: str, work: TurnProgress, rejected: Version, acting: Version
 ) -> str | None:
-    """S35: a node does not return to service with a release that was never put in charge.
+    """Check that a node does not serve again with an abandoned release still installed (S35).
 
-    There are two exceptions: the node cannot return to a version below the acting one, and an
-    operator may give up undoing the installation.
+    Its next start would run that release, `rejected`, which has never taken over. There are two
+    exceptions: the node cannot return to a version below the acting one, and an operator may give
+    up undoing the installation.
     """
     if work.undo_began is not None or work.before < acting:
         return None
@@ -582,9 +649,9 @@ def rejected_release_is_gone(
 
 
 def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) -> str | None:
-    """S36: the acting version does not rise while a serving node is in its upgrade.
+    """Check that the acting version does not rise while a serving node is being upgraded (S36).
 
-    `before` is the cluster record before the raise.
+    `before` is the cluster's state before the acting version rose.
     """
     for turn in before.rollout.turns if before.rollout is not None else ():
         member = members.get(turn.node)
@@ -594,7 +661,10 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
 
 
 def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) -> str | None:
-    """S37: a script may take a healthy node down only if few enough others are out of order."""
+    """Check that a script may take a healthy node down only while few others are down (S37).
+
+    Fewer than `budget` other members may be out of service or unhealthy, for whatever reason.
+    """
     if not _has_working_program(taken):
         return None
     down = [
@@ -606,7 +676,7 @@ def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) ->
 
 
 def returned_when_healthy(member: Member) -> str | None:
-    """S37: a node that was taken down counts as back only once its program is healthy."""
+    """Check that a node that was down counts as back only once its program is healthy (S37)."""
     if is_healthy(member.health):
         return None
     return f"S37: the slot of {member.id} is returned while its program is not healthy"
@@ -619,7 +689,7 @@ def _has_working_program(member: Member) -> bool:
 
 
 def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str | None:
-    """S38: a node confirms a version only once its program has really switched to it.
+    """Check that a node confirms a version only once its program has really switched to it (S38).
 
     This concerns switches that change something lasting, such as a database.
     """
@@ -633,9 +703,10 @@ def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str
 def step_ran_once(
     node_id: str, ended: Collection[tuple[str, TurnStep, int]], work: TurnProgress
 ) -> str | None:
-    """S19: a completed step never runs again, except `prepare` and `verify`.
+    """Check that a completed step of a node's upgrade never runs again (S19).
 
-    `ended` has the turn, the step and the attempt of each completed step.
+    `prepare` and `verify` may be repeated. `ended` has the id of the node's upgrade, the step and
+    the attempt of each completed step.
     """
     may_repeat = work.step in (TurnStep.PREPARE, TurnStep.VERIFY)
     if not may_repeat and (work.turn, work.step, work.attempt) in ended:

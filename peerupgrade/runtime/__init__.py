@@ -1,1 +1,1 @@
-"""Runs a node in asyncio: connects the core's rules to servers, the disk and the application."""
+"""Runs a node in asyncio: connects its decision logic to servers, the disk and the program."""

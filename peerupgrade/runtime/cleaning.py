@@ -18,9 +18,9 @@ _TEXTS = ("error", "note", "how")
 
 
 def without_secrets(event: Input) -> Input:
-    """Return an input for the core with the secrets in its error texts and notes masked.
+    """Mask the secrets in the error texts and notes of an input for the node's decision logic.
 
-    Every input passes through here, so the core never stores or reports a secret.
+    Every input passes through here, so that logic (the core) never stores or reports a secret.
     """
     if isinstance(event, StoreReplied):
         reply = event.reply

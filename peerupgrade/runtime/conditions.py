@@ -53,8 +53,8 @@ class NodeConditions:
         """Wait until the cluster has admitted the node, or its program may serve without that.
 
         Args:
-            timeout_s: The limit for the store's first response, and for its verification if that
-                needs an operator. None means no limit.
+            timeout_s: The limit for the store's first response, and for the check that a restarted
+                store has lost no writes, if that check needs an operator. None means no limit.
             patient: Whether to keep waiting while the installed version is older than the acting
                 version.
 
@@ -79,8 +79,9 @@ class NodeConditions:
     async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait for the admission of an ephemeral node (one in a short-lived container).
 
-        Such a node prefers to stay available, so the wait ends early if the store is down or
-        remains unverified, and the program then serves without the store's confirmation.
+        Such a node prefers to stay available, so the wait ends early if the store is down or has
+        not been checked for lost writes since its restart, and the program then serves without the
+        store's confirmation.
         """
         membership = self._core.membership
 
@@ -225,7 +226,7 @@ class NodeConditions:
     async def wait_record(
         self, reached: Callable[[ClusterRecord], bool], goal: str, timeout_s: float | None
     ) -> None:
-        """Wait until the newest cluster record that the node has saved meets a condition.
+        """Wait until the cluster's state, as the node has last saved it, meets a condition.
 
         If that takes a while, the log says so once, with `goal` as the condition in words.
 

@@ -49,7 +49,8 @@ Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[tuple[Ports, Sequ
 def state_directory(settings: Settings) -> Path:
     """Return the directory in which a node saves its state.
 
-    An ephemeral node saves nothing, so it gets a path that does not exist.
+    An ephemeral node (one in a short-lived container) saves nothing, so it gets a path that does
+    not exist.
     """
     if settings.ephemeral:
         return Path("/nonexistent")
@@ -98,7 +99,8 @@ def _store_place(settings: Settings) -> str:
 def _is_new_cluster(settings: Settings) -> bool:
     """Return True if it is certain that no node has ever saved state for this cluster.
 
-    That can be known only with an embedded store, whose nodes are all in one directory.
+    That can be known only with a store that the nodes start themselves, because all its nodes are
+    in one directory.
     """
     if settings.store:
         return False
@@ -190,7 +192,7 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
 
 
 def _check_has_store(settings: Settings) -> None:
-    """Refuse an ephemeral node without a store, since each container would be its own cluster."""
+    """Require a store for a node in a short-lived container, or each would be its own cluster."""
     if settings.ephemeral and not settings.observer and not settings.store:
         raise ConfigError(
             "the node is ephemeral, but no store is given",

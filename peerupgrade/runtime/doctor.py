@@ -39,7 +39,7 @@ async def examine(
     """Check each server and the cluster's stored state, and return the findings for operators.
 
     `links` has one link for each lock server, beginning with the store. `partitions` is the number
-    of data partitions that this node would give a new cluster.
+    of parts into which this node would split the shared data of a new cluster.
     """
     keys = Keys(cluster)
     findings = await _check_server("store", links[0], keys)
@@ -149,7 +149,7 @@ async def _check_write(subject: str, client: Redis, keys: Keys) -> list[Finding]
 async def _check_other_primaries(
     link: RedisLink, cluster: str, record: ClusterRecord | None
 ) -> list[Finding]:
-    """Check the other servers of a Redis Cluster, which hold only partitions of the shared data."""
+    """Check the other servers of a Redis Cluster, which hold only parts of the shared data."""
     if record is None or record.data_layout.is_own_store or link.url.kind != "cluster":
         return []
     findings: list[Finding] = []
@@ -207,7 +207,8 @@ def _check_releases(snapshot: Snapshot) -> list[Finding]:
 def _check_partitions(snapshot: Snapshot, partitions: int) -> list[Finding]:
     """Warn if the setting `partitions` differs from the cluster's actual number of partitions.
 
-    A cluster that is created again, for example after a loss, would divide its data differently.
+    Partitions are the parts into which the shared data is split across servers. A cluster that is
+    created again, for example after a loss, would divide its data differently.
     """
     record = snapshot.record
     if record is None or record.partitions == partitions:

@@ -89,7 +89,7 @@ class Ports:
 
 
 class Driver:
-    """Runs the core of one node: gives it inputs, and performs the I/O that it asks for.
+    """Runs a node's decision logic (its core): gives it inputs, and performs the I/O it asks for.
 
     `on_input` is called after every input, with the events that the input has caused.
 
@@ -149,7 +149,7 @@ class Driver:
             await self._last_save  # the file must not be closed during a write
 
     def feed(self, event: Input) -> None:
-        """Give the core one input, and perform the effects that it returns.
+        """Give the node's decision logic one input, and perform the actions that it asks for.
 
         A call from another thread only schedules that in the node's event loop.
         """
@@ -169,7 +169,7 @@ class Driver:
         self._on_input(emitted)
 
     def receive_packet(self, packet: Packet, _source: str) -> None:
-        """Give the core a gossip packet that another node has sent."""
+        """Give the node's decision logic a gossip packet that another node has sent."""
         self.feed(PacketReceived(packet))
 
     def _fail(self, error: BaseException) -> None:
@@ -199,7 +199,10 @@ class Driver:
     # --- effects ----------------------------------------------------------------------------------
 
     def _make_performers(self) -> Mapping[type[Effect], Callable[[Any], object]]:
-        """Map each type of effect to its handler, except for effects that run application code."""
+        """Map each type of action that the node's decision logic can ask for to its handler.
+
+        Actions that run the application's code are not included.
+        """
         return {
             CallStore: lambda effect: self.spawn(self._call_store(effect)),
             CallLock: lambda effect: self.spawn(self._call_lock(effect)),
@@ -310,7 +313,7 @@ class Driver:
         return self.spawn(self._ports.bus.listen(receive, members=members))
 
     def _collect(self, now_s: float, message: MemberMessage) -> None:
-        """Queue a member's message, so that the core gets all of one loop iteration in one input.
+        """Queue a member's message, to handle all messages of one loop iteration as a single input.
 
         While the acting version rises, the master receives several messages from each member.
         """

@@ -27,7 +27,7 @@ class Events:
         self._listeners: set[asyncio.Queue[NodeEvent]] = set()
 
     def publish(self, emitted: Emit, record: ClusterRecord | None) -> None:
-        """Log an event, and send it to all listeners with the revision of the cluster record."""
+        """Log an event, and send it to all listeners with the revision of the cluster's state."""
         event = emitted.event
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):

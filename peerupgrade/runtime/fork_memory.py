@@ -1,8 +1,8 @@
 """Passes the cluster's state from the worker processes of a server to their replacements.
 
 A server such as gunicorn replaces workers at any time, also while the store is down. An ephemeral
-node has no file from which the new worker could learn the acting version. But all processes that
-are forked after the node was made share this piece of memory.
+node (one in a short-lived container) has no file from which the new worker could learn the acting
+version. But all processes that are forked after the node was made share this piece of memory.
 
 There is no lock, because a worker can be killed while it holds one. A checksum reveals a torn write
 instead, and the reader then knows nothing, like a new container.
@@ -24,7 +24,7 @@ _SIZE = 2**20  # only pages that are written take up memory
 
 
 class ForkMemory:
-    """Memory shared with forked processes, which holds the last cluster record that a node used."""
+    """Memory shared with forked processes, which holds the last cluster state that a node used."""
 
     def __init__(self) -> None:
         self._process = os.getpid()
@@ -32,7 +32,7 @@ class ForkMemory:
         self._written: ClusterRecord | None = None
 
     def keep(self, record: ClusterRecord | None) -> None:
-        """Store a cluster record for later worker processes, or erase it by passing None."""
+        """Store the cluster's state for later worker processes, or erase it by passing None."""
         if record is self._written:
             return
         self._written = record
@@ -42,7 +42,7 @@ class ForkMemory:
         self._shared[: _HEAD.size + len(body)] = _HEAD.pack(len(body), zlib.crc32(body)) + body
 
     def recall(self) -> ClusterRecord | None:
-        """Return the cluster record that an earlier worker has stored, or None.
+        """Return the cluster's state as an earlier worker process has stored it, or None.
 
         The process that created the memory always gets None. It may start its node again much
         later, when the record is outdated.

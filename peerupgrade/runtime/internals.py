@@ -1,8 +1,9 @@
 """What the other parts of this package may do with a node, beyond what its program may do.
 
-The public methods of `Node` are for the author of a program. The agent, the visitor of the command
-line and the deprecated methods need more: they feed inputs to the core, and change the node's
-role. They all do so through `Internals`, and use no other private attribute of the node.
+The public methods of `Node` are for the author of a program. The agent, the temporary node of a
+command and the deprecated methods need more: they feed inputs to the node's decision logic, and
+change the node's role. They all do so through `Internals`, and use no other private attribute of
+the node.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ class Internals:
         return self.started.core.membership
 
     def feed(self, event: Input) -> None:
-        """Give the core of the started node one input, and perform the effects."""
+        """Give the started node's decision logic one input, and perform the actions it asks for."""
         self.started.driver.feed(event)
 
     def publish(self, event: Emit) -> None:
@@ -118,7 +119,7 @@ class Internals:
         self._events.publish(event, self.membership.record)
 
     async def wait_until(self, reached: Callable[[], bool]) -> None:
-        """Wait for a condition, which is tested again after each input of the started node."""
+        """Wait for a condition, which is tested whenever the node's state may have changed."""
         await self.started.waiters.until(reached)
 
     def read_installed_with(self, read: ReadInstalled) -> None:

@@ -298,8 +298,8 @@ class Node(OldNode):
         """Keep the acting version from rising between the next `start` and `startup_done`.
 
         A release that fails in its own startup then cannot lock the previous one out. The node can
-        be used meanwhile. Its health checks must also pass before a raise. The integrations call
-        this method for you.
+        be used meanwhile. The program's health checks must also pass before the acting version
+        rises. The integrations call this method for you.
         """
         self._expects_startup = True
 
@@ -315,7 +315,8 @@ class Node(OldNode):
         """Start the node in a background thread, and wait until it may serve.
 
         This is for programs without asyncio, which use `guard_sync`. The node stops when the
-        process exits. If it is ephemeral, a forked process starts its own node on first use.
+        process exits. If it is ephemeral (made for a short-lived container), a forked process
+        starts its own node on first use.
 
         Raises:
             PeerUpgradeError: Any error of `start`, `wait_operating` or `serve`.
@@ -343,7 +344,10 @@ class Node(OldNode):
         self._is_running = False
 
     def _follow_fork(self) -> None:
-        """In a forked process, start a new ephemeral node, since the parent's thread is gone."""
+        """In a forked process, start a node of its own, since the parent's node thread is gone.
+
+        This is done only for ephemeral nodes, which have no fixed name and no disk.
+        """
         if self._thread is None or self._thread.process == os.getpid():
             return
         # The node's own callbacks may ask a gate while it starts.
@@ -480,9 +484,10 @@ class Node(OldNode):
         return serving_behaviour(self._started.core.membership, now_s)
 
     def _note_poll(self, wanted: Version) -> None:
-        """Record that the application asks for a version that its unfinished startup holds back.
+        """Note that the application asks for a version that is inactive until it has started.
 
-        Repeated questions end the startup, which would otherwise wait for itself.
+        An application that keeps asking is waiting for that version, and would wait for ever. So
+        its startup then counts as finished, and the acting version may rise.
         """
         if self._startup is None or self._startup.is_over or self._started is None:
             return
@@ -495,13 +500,14 @@ class Node(OldNode):
     ) -> bool:
         """Check whether this node may write and send what `version` introduced.
 
-        The answer does not change during a guarded operation: see `guard`. A suspended node keeps
-        its last answer.
+        The answer does not change during a request or job that is marked with `guard`. A node that
+        has had to stop serving keeps its last answer.
 
         Args:
             version: The release that introduced the new behaviour.
             provisional: Whether the behaviour stores nothing. It is then also active during the
-                probation of a rollout, from which the cluster can still return.
+                probation of a rollout: a trial period before the acting version rises, from which
+                the cluster can still return.
             fallback: The answer of an ephemeral node that has started while the store is down, and
                 does not know the acting version yet.
 
@@ -623,7 +629,7 @@ class Node(OldNode):
         return is_alive and self._application.guards.current is None
 
     def _begin_operation(self, name: str) -> tuple[Guards, Operation]:
-        """Begin a guarded operation the slow way, which is right in any state of the node.
+        """Begin a request or job that keeps one version, on the slow path for any node state.
 
         Return the operation together with the `Guards` object that tracks it.
         """
@@ -771,7 +777,8 @@ class Node(OldNode):
         Args:
             name: The name, which is the same on all nodes.
             plain: Write and read dates, decimals and UUIDs as strings, and tuples and sets as
-                lists, as releases before protocol level 3 did. It is enough to say so once.
+                lists, as older releases of peerupgrade (before protocol level 3) did. It is enough
+                to say so once.
 
         Raises:
             ConfigError: The name cannot be used.
@@ -820,9 +827,9 @@ class Node(OldNode):
     def on_acting(self, callback: _OnActing) -> _OnActing:
         """Decorator: call `callback(version, previous)` before the node switches to a version.
 
-        This includes the first version (`previous` is None) and every resumption. If the callback
-        fails, the node stays at the previous version, reports the error and retries. The callback
-        may be asynchronous.
+        This includes the first version (`previous` is None) and each time that the node resumes
+        serving. If the callback fails, the node stays at the previous version, reports the error
+        and retries. The callback may be asynchronous.
 
         Raises:
             ConfigError: The argument is not a function.
@@ -837,8 +844,8 @@ class Node(OldNode):
         master fails, the next one continues from the last checkpoint: see `StepContext`.
 
         Args:
-            version: The release that needs the hook. The hook also runs if a raise skips this
-                version.
+            version: The release that needs the hook. The hook also runs if the acting version skips
+                this version.
             name: The name under which progress is stored. The default is the name of the function.
 
         Raises:
@@ -850,7 +857,8 @@ class Node(OldNode):
         """Decorator: run `hook(context)` once after all members have switched to `version`.
 
         Use it for shared data that is not in a collection. It pauses together with the conversion
-        of collections, and the data version rises after it. Otherwise it works like `before`.
+        of collections. The data version, which promises that no data in an older format is left,
+        rises only after it has succeeded. Otherwise it works like `before`.
 
         Args:
             version: The release that needs the migration.
@@ -1000,7 +1008,7 @@ class Node(OldNode):
             callback()
 
     def _steady(self, started: Started) -> Steady | None:
-        """Return the cached state from which gates are answered quickly until the next input.
+        """Return a cached state that answers gates quickly until the node's state changes.
 
         Return None unless the node operates normally, so that gates take the slow path.
         """

@@ -180,8 +180,8 @@ class Operations:
     def cached_report(self) -> ClusterReport:
         """Report on the cluster from what this node already knows, without asking the store.
 
-        Only the master knows the members. Other nodes have no snapshot, and report only their own
-        blockers.
+        Only the master knows the members. Other nodes report only their own obstacles to an
+        upgrade.
         """
         master, failure = self.core.master, self.ports.bus.failure
         now_ms = self._store_now_ms()
@@ -395,10 +395,11 @@ class Operations:
         return {**reported, self._name: tuple(self.application.look_up(version))}
 
     async def submit(self, request: OperatorRequest | Resolve) -> replies.Reply:
-        """Send an operator's request, such as a hold or an exclusion, to the store.
+        """Send an operator's request to the store, for example to remove a dead member.
 
         Returns:
-            `Done` or `Resolved`. Any other reply is raised as an error.
+            `Done`, or `Resolved` for a decision about documents that could not be converted. Any
+            other reply is raised as an error.
 
         Raises:
             UnknownMemberError: There is no member of this name.
@@ -478,7 +479,7 @@ class Operations:
         return True
 
     async def set_away(self, away: bool) -> None:
-        """Take the node out of service and wait for its operations, or put it back in service.
+        """Take the node out of service and wait for its requests, or put it back in service.
 
         Raises:
             RefusedError: The node is out of service for its upgrade.
@@ -544,10 +545,10 @@ class Operations:
 
 
 def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
-    """Adjust the blocker "no master" for the temporary node of a command, which cannot be master.
+    """Adjust the obstacle "no master" in a report that a command's temporary node has made.
 
-    It may be the only node that runs. A cluster without members, such as a service that is scaled
-    to zero, needs no master.
+    That node cannot be master, and may be the only one that runs. A cluster without members, such
+    as a service that is scaled to zero, needs no master.
     """
     corrected = []
     for blocker in own:
@@ -560,7 +561,7 @@ def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:
-    """Return the snapshot with the node's own copy of the cluster record, if that is newer.
+    """Update a snapshot of the store with the node's own copy of the cluster's state, if newer.
 
     All parts of an answer then show the same state.
     """

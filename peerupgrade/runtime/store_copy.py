@@ -34,7 +34,7 @@ class StoreCopy:
     _is_stale: bool = True
 
     def receive(self, message: Broadcast) -> None:
-        """Update the copy from a broadcast about a member."""
+        """Update the local copy of the store's state from a broadcast about a member."""
         match message:
             case Subscribed():
                 self._is_stale = True
@@ -54,7 +54,7 @@ class StoreCopy:
             self.snapshot = changed or self.snapshot
 
     def receive_record(self, record: ClusterRecord | None) -> None:
-        """Update the copy with the newest cluster record that the node knows."""
+        """Update the local copy of the store with the newest cluster state that the node knows."""
         if record is None or self.snapshot is None:
             return
         if record.identity != self.snapshot.identity:

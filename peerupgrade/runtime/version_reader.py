@@ -80,7 +80,7 @@ class VersionReader:
         self.scheme = self._read()
 
     def installed(self, installed: str, lowest: str) -> InstalledChanged:
-        """Parse a newly installed and a lowest supported version into an input for the core.
+        """Parse a newly installed version and its oldest supported one into a node's input.
 
         The file with the list of versions is read again first.
 

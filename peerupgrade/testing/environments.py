@@ -191,7 +191,7 @@ class InstalledCluster:
         await self._call(next(iter(self._homes.values())), "", "downgrade", version)
 
     async def release_hold(self) -> None:
-        """Let the acting version rise again."""
+        """Let the acting version rise again after a downgrade, which keeps it from rising."""
         await self._call(next(iter(self._homes.values())), "", "release_hold")
 
     async def advance(self, *, seconds: float) -> None:

@@ -52,7 +52,7 @@ class GateCoverage:
         return len(self._gates)
 
     def missing(self) -> list[str]:
-        """Return one line for each gate that was not both true and false."""
+        """Return one line for each gate that the tests have not seen both open and closed."""
         lines = []
         for gate in self._gates:
             answers = self._answers[str(gate.path.resolve()), gate.line]

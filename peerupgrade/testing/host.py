@@ -101,7 +101,7 @@ class _Host:
         self._loop.run_forever()
 
     def _rest(self, next_at_s: float | None) -> float:
-        """Report to the test's process that we are idle, take its next order; return the time."""
+        """Report idleness to the test's process, take its next order, and return the time."""
         self._connection.send(("rests", next_at_s, self._shared))
         now_s, shared, order, details = self._connection.recv()
         if shared != self._shared:
@@ -161,7 +161,7 @@ class _Host:
         await self._cluster.downgrade(version)
 
     async def release_hold(self) -> None:
-        """Let the acting version rise again."""
+        """Let the acting version rise again after a downgrade, which keeps it from rising."""
         await self._cluster.release_hold()
 
 

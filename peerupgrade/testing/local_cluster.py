@@ -132,7 +132,8 @@ class Cluster:
     async def downgrade(self, version: str) -> None:
         """Return to an older acting version, as `peerupgrade downgrade start` does.
 
-        The software stays as it is. The cluster then holds the version until `release_hold`.
+        The software stays as it is. The acting version then does not rise again until
+        `release_hold`.
 
         Raises:
             RefusedError: The downgrade is not allowed; the message lists the obstacles.

@@ -242,7 +242,7 @@ class MemoryStore:
         return self._cluster.execute(request)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Publish a member's acknowledgement to the master."""
+        """Send the master a member's confirmation of a new version."""
         self._cluster.publish([message])
 
     async def history(self, count: int) -> list[dict[str, str]]:

@@ -123,7 +123,7 @@ def slot_from_fields(fields: Mapping[str, str]) -> Slot:
 
 
 def hook_from_fields(fields: Mapping[str, str]) -> HookState:
-    """Parse the stored progress of a hook or migration.
+    """Parse the stored progress of a function that runs once per upgrade, such as a migration.
 
     Raises:
         DataError: A field cannot be read, or one without a default is missing.
@@ -153,7 +153,7 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
-    """Encode a member's acknowledgement for publication to the master.
+    """Encode a member's confirmation of a new version, for publication to the master.
 
     It is the only broadcast that nodes send themselves. Lua scripts write all others.
     """
@@ -201,7 +201,10 @@ def _clean(text: str) -> str:
 
 @cache
 def _key_names(kind: type) -> Mapping[str, str]:
-    """Map each field of a type to the name of its sort key entry, or to "" if it is no version."""
+    """Map each field of a type to the name under which its sort key is stored, or to "".
+
+    Only versions have a sort key, by which the store's scripts compare them.
+    """
     return {
         name: f"{name}_key" if Version in (hint, *get_args(hint)) else ""
         for name, hint in get_type_hints(kind).items()

@@ -121,7 +121,7 @@ class Keyring:
         return self.keys[0]
 
     def find(self, key_id: bytes) -> Key | None:
-        """Find a key by its id; None if The key is not in the keyring."""
+        """Return the key with this id, or None if it is not in the keyring."""
         return self._by_id.get(key_id)
 
     def named(self, name: str) -> Key:

@@ -232,7 +232,7 @@ class _RecordEncoder:
         return self._raw
 
     def _encode(self, record: ClusterRecord) -> Raw:
-        """Encode the fields of the cluster record that differ from their defaults.
+        """Encode the fields of the cluster's state that differ from their defaults.
 
         The sort keys of PEP 440 versions are left out. From protocol level 3 on, all nodes can read
         a compressed record. Compression pays off because the entries of a rollout's nodes are

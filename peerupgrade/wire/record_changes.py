@@ -1,10 +1,10 @@
 """Describes changes to the cluster's state as differences, so nodes need not receive all of it.
 
-Theory of operation: a rollout in a large cluster commits several times for each node, and its
-record describes every node that is down. So at level 3 a commit broadcasts only the changed fields,
-with hashes that identify the record before and after. The rollout is one field; the master, which
-knows the old and the new one, describes how it has changed. A node that has another record reads
-the store.
+Theory of operation: during a rollout, the master writes the cluster's state (its record) several
+times for each node, and that record describes every node that is down. So from protocol level 3 on,
+such a write broadcasts only the changed fields, with hashes that identify the record before and
+after. The rollout is one field; the master, which knows the old and the new one, describes how it
+has changed. A node that has another record reads the store.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class _RolloutChange(Struct, frozen=True, omit_defaults=True):
 
 
 def mark_of(record: ClusterRecord) -> str:
-    """Return a text that identifies one revision of the cluster record, as the Lua scripts do."""
+    """Return a text that identifies one revision of the cluster's state, as the Lua scripts do."""
     numbers = f"{record.revision} {record.epoch}"
     return f"{record.generation} {numbers} {record.identity} {record.scheme}"
 
@@ -85,7 +85,7 @@ def _turns_change(before: tuple[Turn, ...], after: tuple[Turn, ...]) -> _Turns:
 
 
 def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
-    """Parse a pub/sub message, and apply it to the cluster record `known` if it is a difference.
+    """Parse a pub/sub message. If it only lists changes, apply them to the cluster state `known`.
 
     Returns:
         The message, or None if it is unknown or invalid.
@@ -95,10 +95,10 @@ def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
 
 
 def with_known(change: RecordChange, known: ClusterRecord | None) -> Broadcast:
-    """Apply a broadcast difference to a node's cluster record; return a message with the result.
+    """Apply broadcast changes to the cluster state `known`; return a message with the result.
 
-    If the change does not fit that record, the result is `StoreUnverified`, which makes the node
-    read the store.
+    If the changes were made to another state than `known`, the result is `StoreUnverified`, which
+    makes the node read the store.
     """
     if known is None:
         return StoreUnverified()

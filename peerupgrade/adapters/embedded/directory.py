@@ -61,7 +61,8 @@ class DirectoryLock:
 def _check_holders(fd: int, directory: Path, *, last_try: bool) -> None:
     """Raise an error about a locked directory, unless waiting for the lock may still help.
 
-    Waiting helps if the process that started the server has died, because the server then ends.
+    Waiting helps if the process that started the directory's Redis server has died, because the
+    server then ends.
     """
     launcher, server = _holders(fd)
     if _alive(launcher):
@@ -93,7 +94,10 @@ def try_lock(fd: int, kind: int = fcntl.LOCK_EX) -> bool:
 
 
 def _holders(fd: int) -> tuple[int, int]:
-    """Read the process ids of the server's parent and of the server from the lock file, or 0."""
+    """Return the process ids of the server's parent and of the server, from the lock file.
+
+    Both are 0 if the file does not name them.
+    """
     fields = os.pread(fd, 64, 0).split()
     launcher, server = (int(field) for field in fields) if len(fields) == 2 else (0, 0)
     return launcher, server

@@ -43,7 +43,8 @@ class RedisBus:
             master's heartbeats.
         known: Returns the cluster record that the node has. Without it, a broadcast that has only
             the changes of a record is received as `StoreUnverified`.
-        heard: Is called with each broadcast cluster record, before the message is passed on.
+        heard: Is called with each cluster record (the cluster's state) that is broadcast, before
+            the message is passed on.
 
     Attributes:
         failure: Why the channel of the cluster record is not subscribed now; None if it is.
@@ -81,8 +82,8 @@ class RedisBus:
         Args:
             receive: The function to call with each message, and with `Subscribed` after each
                 subscription.
-            members: Whether to follow the changes of members instead of those of the cluster
-                record.
+            members: Whether to follow the changes of members instead of those of the cluster's own
+                state, such as its versions.
         """
         channels = [self._keys.members_channel if members else self._keys.record_channel]
         if self._node_id and not members:

@@ -109,7 +109,10 @@ class RedisLink:
             return await self.attach(Line(limit_s, binary=binary), limit_s)
 
     async def attach(self, line: L, timeout_s: float) -> L:
-        """Connect a new `Line` object to the primary server. It fails as `connect` does."""
+        """Connect an unconnected `Line` (a Redis connection) to the primary server, and return it.
+
+        This raises the same errors as `connect`.
+        """
         url = self.url
         with redis_errors(url, "connect"):
             async with asyncio.timeout(timeout_s):

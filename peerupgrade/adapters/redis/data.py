@@ -305,7 +305,12 @@ class RedisData:
 
 
 def _origin(origin: Origin) -> tuple[str, str, str, str]:
-    """Convert a writer's identity and acting version to the arguments that the scripts check."""
+    """Convert a writing node's identity and acting version to arguments for the Lua scripts.
+
+    The scripts use them to refuse the write if either is outdated. The result has the node's name,
+    the number of its registration, the cluster's id, and the revision at which the acting version
+    last changed.
+    """
     return (origin.id, str(origin.incarnation), origin.generation, str(origin.raised_revision))
 
 

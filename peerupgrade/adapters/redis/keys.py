@@ -64,12 +64,12 @@ class Keys:
 
     @property
     def epoch(self) -> str:
-        """The key under which each lock server keeps the highest master number (epoch) it knows."""
+        """The key under which a lock server keeps the highest epoch, which numbers the masters."""
         return self._named("epoch")
 
     @property
     def writers(self) -> str:
-        """The key of the hash, in each data partition, of the members that may write there."""
+        """The key of the hash of the members that may write to one part of the shared data."""
         return self._named("writers")
 
     @property
@@ -101,7 +101,7 @@ class Keys:
 
     @property
     def steps(self) -> str:
-        """The key of the hash with the progress of the application's hooks and migrations."""
+        """The key of the hash with the progress of the application's once-per-upgrade functions."""
         return self._named("steps")
 
     def records(self, collection: str) -> str:
@@ -138,8 +138,9 @@ def slot_of(cluster: str) -> int:
 def partition_names(cluster: str, layout: Layout) -> Sequence[str]:
     """Return the name that each partition of the shared data uses in its Redis keys.
 
-    The names are chosen so that the hash slots of the partitions are evenly spaced. So each primary
-    of a Redis Cluster gets its share of them.
+    The data is split into partitions to spread it over several servers. The names are chosen so
+    that the hash slots of the partitions are evenly spaced. So each primary of a Redis Cluster gets
+    its share of them.
     """
     partitions = layout.partitions
     share, names = CLUSTER_SLOTS / partitions, dict[int, str]()

@@ -25,7 +25,7 @@ _CLOSED_S, _CLOSED_POLL_S = 5.0, 0.005
 
 
 class PartitionedStore:
-    """A store that routes requests for shared data to the partitions that hold it, if any.
+    """A store that routes requests for shared data to the parts (partitions) it is split into.
 
     It implements `ports.Store`.
 
@@ -46,9 +46,10 @@ class PartitionedStore:
         self.read_notes, self.write_notes = store.read_notes, store.write_notes
 
     async def call(self, request: Request) -> Reply:
-        """Send a request to the cluster's store, or to the partitions that it concerns.
+        """Send a request to the cluster's store, or to the partitions that hold its data.
 
-        A write waits for a moment while the number of partitions is being changed.
+        Partitions are the parts into which shared data is split across servers. A write waits for a
+        moment while the number of partitions is being changed.
         """
         if isinstance(request, _BY_KEY) and self._store.has_all_data:
             reply = await self._store.call(request)
@@ -100,5 +101,8 @@ class PartitionedStore:
         return self._partitions[place]
 
     async def aclose(self) -> None:
-        """Close the connections to the cluster's own store. `Servers` closes the partitions'."""
+        """Close the connections to the server with the cluster's own state.
+
+        Those to the servers that hold parts of the shared data are closed by `Servers`.
+        """
         await self._store.aclose()

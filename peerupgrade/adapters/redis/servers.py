@@ -19,7 +19,7 @@ _LANES = 4  # for each purpose, so that a large reply does not delay all other r
 
 
 class Servers:
-    """A node's pool of connections to the Redis servers that hold partitions of shared data."""
+    """A node's pool of connections to the Redis servers over which the shared data is spread."""
 
     def __init__(self) -> None:
         self._clients: dict[tuple[Address | None, float, bool, int], StoreClient] = {}
@@ -64,7 +64,7 @@ class Servers:
 
 
 class PartitionClient(StoreClient):
-    """A client for one data partition, which borrows the shared connections to its server."""
+    """A client for one part of the split shared data, which borrows its server's connections."""
 
     def __init__(
         self, servers: Servers, link: RedisLink, *, timeout_s: float, binary: bool = False
@@ -74,7 +74,7 @@ class PartitionClient(StoreClient):
         self._server: StoreClient | None = None
 
     async def begin(self, doing: str) -> Shared:
-        """Return a connection for a request, after looking up the partition's server if needed."""
+        """Return a connection to the server with this part of the data, looking it up if needed."""
         if self._server is None:
             self._server = await self._servers.client_of(
                 self._link, timeout_s=self._timeout_s, binary=self._binary

@@ -214,13 +214,13 @@ class RedisStore:
         self._members: Mapping[str, Member] = {}  # of the last snapshot, by their stored text
 
     def learn(self, record: ClusterRecord) -> None:
-        """Remember the latest cluster record, so that the server can omit it from its replies."""
+        """Remember the cluster's latest state, so that the server can omit it from its replies."""
         self.known = record
         self.newest = latest_placing(self.newest, record)
 
     @property
     def has_all_data(self) -> bool:
-        """True if all shared data is in this store instead of partitions, as far as is known."""
+        """True if, as far as is known, all shared data is here and not split across servers."""
         newest = self.newest
         return newest is None or (newest.repartition is None and newest.data_layout.is_own_store)
 
@@ -255,7 +255,7 @@ class RedisStore:
         return self._read(*answer)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Publish a member's acknowledgement to the master, without waiting. It may be lost."""
+        """Send the master a member's confirmation of a version; do not wait. It may be lost."""
         self.client.post(b"PUBLISH", self._members_channel, broadcast_to_text(message))
 
     async def history(self, count: int) -> list[dict[str, str]]:
@@ -313,9 +313,9 @@ class RedisStore:
     async def _run(
         self, line: Line, request: Request
     ) -> tuple[Sequence[Any], ClusterRecord | None]:
-        """Run the Lua script of a request, and return its raw answer and the known cluster record.
+        """Run a request's Lua script; return its raw answer and the known cluster state.
 
-        The answer omits the cluster record if it equals the known one.
+        The answer omits the cluster's state if it equals the known one.
         """
         keys = self._keys
         names, script = list(self._control_keys), _SCRIPTS[type(request)]
@@ -452,7 +452,10 @@ def _read_numbers(status: str, *rest: str, view: View) -> Reply:
 
 
 def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
-    """Apply the changes in the store's reply to a commit to the known cluster record."""
+    """Return the cluster's state after a write by the master, given the state before it.
+
+    `text` is from the store's reply to that write, and lists only what has changed.
+    """
     change = broadcast_from_text(text)
     applied = with_known(change, known) if isinstance(change, RecordChange) else None
     if not isinstance(applied, RecordChanged):
@@ -461,9 +464,9 @@ def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
 
 
 def _view(raw: Sequence[Any], known: ClusterRecord | None) -> tuple[View, Mapping[str, str]]:
-    """Extract the cluster record from a script's answer, both as a `View` and as raw fields.
+    """Extract the cluster's state from a script's answer, both as a `View` and as raw fields.
 
-    If the answer omits the record, it equals `known`, and no fields are returned.
+    If the answer omits the state, that state equals `known`, and no fields are returned.
     """
     _, identity, _, stored, *_ = raw
     if isinstance(stored, str):  # instead of its fields

@@ -86,7 +86,7 @@ def execute(
 
 
 def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
-    """Return the whole state, after removing expired documents, which count until then."""
+    """Return the store's whole state, after removing expired documents from its counts."""
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))

@@ -45,7 +45,7 @@ def seeds(tx: Transaction, request: FindSeeds) -> Reply:
 
 
 def init(tx: Transaction, request: Init) -> Reply:
-    """Create the cluster record, unless there is one."""
+    """Create the cluster's initial state in the store, unless the store already has one."""
     state, record = tx.state, tx.state.record
     # A cluster that has not formed yet has nothing to lose, so it starts over on a new server.
     unformed = record is not None and record.acting is None and record.identity != tx.identity
@@ -74,7 +74,11 @@ def init(tx: Transaction, request: Init) -> Reply:
 
 
 def admit(tx: Transaction, request: Admit) -> Reply:
-    """Check the versions, register the node and return the record, in one transaction (R4)."""
+    """Admit a node as a member if its versions fit the cluster, and return the cluster's state.
+
+    The check and the registration are one transaction, so the acting version cannot rise between
+    them (R4).
+    """
     state, record = tx.state, tx.state.record
     if record is None or record.identity != tx.identity:  # mutant: R16c
         return Unverified(tx.view)
@@ -202,7 +206,8 @@ def report(tx: Transaction, request: Report) -> Reply:
 def _reported_membership(known: Member, request: Report) -> MembershipState:
     """Return the membership state to store for a member's report.
 
-    A member that reports new versions is on standby until it is admitted with them (R31).
+    A member that reports new versions is on standby, and so may not serve, until it is admitted
+    with them (R31).
     """
     same = (request.installed, request.lowest) == (known.installed, known.lowest)
     stands_by = request.membership is MembershipState.SERVING and not same

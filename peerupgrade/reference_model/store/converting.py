@@ -2,8 +2,9 @@
 
 Theory of operation: a converter takes a share of a collection (some documents in older formats),
 converts them outside the store, and returns them with its next request. A document is written only
-if it still has the format and stamp with which it was read (R28). So each document is converted
-exactly once, and concurrent writes of the application are kept.
+if it still has the format and stamp (a number that changes with each write) with which it was read
+(R28). So each document is converted exactly once, and concurrent writes of the application are
+kept.
 
 The checkpoint advances in the same transaction that writes the share it covers, so it is never
 ahead of the work. It only tells where to continue. Whether everything is converted is known from
@@ -11,7 +12,8 @@ the counters, which every write maintains, and from a scan by the master (`audit
 the counters disagree, the scan is right: within one server process, no older document can appear
 behind it (R8). So a complete pass without any older document corrects the counters, and so does an
 audit that finds one. For the same reason, several masters can share one audit, each continuing
-where the last one stopped, provided that it began after all members had settled.
+where the last one stopped, provided that it began after all members had confirmed the acting
+version.
 """
 
 from __future__ import annotations
@@ -76,9 +78,10 @@ def convert(tx: Transaction, request: Convert) -> Reply:
 
 
 def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int) -> Checkpoint:
-    """Return the progress from which a conversion continues.
+    """Return the progress from which a conversion of documents to a new format continues.
 
-    It starts over for a new raise, and its cursor is valid for one server process only.
+    The conversion starts over whenever the acting version has changed, and its scan cursor is valid
+    for one server process only.
     """
     if known is None or known.raised_revision != raised_revision:
         return Checkpoint(raised_revision, tx.identity, started_at_ms=tx.now_ms)
@@ -101,7 +104,11 @@ def _unchanged_document(collection: CollectionState, result: Conversion) -> Stor
 def _write_converted(
     tx: Transaction, collection: CollectionState, target: str, result: Conversion
 ) -> bool:
-    """Write a converted document or its failure; return False if it was not converted (R28)."""
+    """Store a converted document, or note that its conversion has failed.
+
+    Return True if the document was stored. One that has changed since it was read is left as it is,
+    so that the newer write is kept (R28).
+    """
     document = _unchanged_document(collection, result)
     if document is None:
         return False

@@ -1,4 +1,4 @@
-"""Requests that change the cluster record: holds, operator commands, mastership and commits."""
+"""Requests that change the cluster's state: operators' commands and the master's decisions."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ _DRAWN_GAPS = 1000  # between epochs that two servers may assign at the same tim
 
 
 def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
-    """Set or end a hold of the acting version, or a pause of the conversion."""
+    """Set or end an operator's order that stops the acting version from rising (a hold).
+
+    The same request can instead pause or resume the conversion of shared data.
+    """
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -55,7 +58,7 @@ def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
 def write_command(
     tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
 ) -> Reply:
-    """Write an operator's command, unless the record has changed since the operator's decision."""
+    """Store an operator's command, unless the cluster's state has changed since it was checked."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -85,11 +88,11 @@ def _drawn_gap(token: str) -> int:
 
 
 def claim(tx: Transaction, request: Claim) -> Reply:
-    """Make the holder of the lock master, and assign it the next epoch.
+    """Make the holder of the lock master, and give it the next epoch (the number of a master).
 
-    The epoch is a fencing token: the store refuses commits with any older one (R1). Until the store
-    is verified, another server may be in use as the store, too, and assign epochs, maybe at the
-    same moment. So a gap is added that depends on the random token.
+    The epoch is a fencing token: the store refuses decisions with any older one (R1). Until the
+    store has been checked for lost writes, another server may be in use as the store, too, and
+    assign epochs, maybe at the same moment. So a gap is added that depends on the random token.
     """
     state, record = tx.state, tx.state.record
     if record is None or (tx.identity not in (record.identity, state.unverified_identity)):
@@ -109,7 +112,7 @@ def claim(tx: Transaction, request: Claim) -> Reply:
 
 
 def commit(tx: Transaction, request: Commit) -> Reply:
-    """Write a master's decision, unless anything that it was made from has changed."""
+    """Write a master's decision, unless the cluster or its members have changed in the meantime."""
     state, record = tx.state, tx.state.record
     if record is None or record.generation != request.record.generation:
         return Unverified(tx.view)
@@ -170,7 +173,10 @@ def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -
 
 
 def _is_requested_downgrade(record: ClusterRecord, new: ClusterRecord) -> bool:
-    """True if the downgrade was requested and newer formats are already refused."""
+    """True if the new state lowers the acting version exactly as an operator has requested.
+
+    The store must also already be refusing writes in formats that the lower version cannot read.
+    """
     requested = record.downgrade
     if requested is None or not requested.formats_enforced or new.downgrade is not None:
         return False

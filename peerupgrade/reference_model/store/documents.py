@@ -111,7 +111,10 @@ def write(tx: Transaction, request: Write) -> Reply:
 
 
 def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
-    """True if the version to which the cluster returns or may return cannot read the documents."""
+    """True if a write uses a format that is too new, because the cluster may go back a version.
+
+    That is so during a downgrade, and while a new release is only being tried out.
+    """
     record = tx.state.record
     return record is not None and any(
         isinstance(change, Put) and record.refuses_format(change.format)

@@ -1,8 +1,9 @@
-"""Fences of the partitions of shared data.
+"""Lets each partition (one server's part of the shared data) refuse outdated writers.
 
 Theory of operation: a partition cannot see the cluster record and the members, because they may be
-on another server. It has a copy of the record, and of the incarnation of each member that writes
-there. That copy is its fence: the rules for writes and conversions are applied to it (R8, R13).
+on another server. It has a copy of the record, and of the incarnation (registration number) of each
+member that writes there. That copy is its fence: the rules for writes and conversions are applied
+to it (R8, R13).
 
 Nodes renew the fence whenever it refuses them, and the master after each change of the record.
 Each first reads the server process of the partition, then the cluster's store, and then sends what
@@ -23,15 +24,20 @@ from peerupgrade.reference_model.store.state import KnownWriter, Transaction
 
 
 def read_member(tx: Transaction, request: ReadMember) -> MemberRead:
-    """Read the cluster record and a member's registration, for passing on to a partition."""
+    """Read the cluster's state and the number of a member's registration.
+
+    The caller passes both on to a partition (a part of the shared data, perhaps on another server),
+    which checks the member's writes against them.
+    """
     state = tx.state
     return MemberRead(state.incarnation_of(request.id), state.members_revision, tx.view)
 
 
 def fence(tx: Transaction, request: Fence) -> Reply:
-    """Update a partition's copy of the cluster record and of one writer's membership.
+    """Update a partition's copy of the cluster's state and of one writer's membership.
 
-    That copy is the "fence" by which the partition refuses outdated writes.
+    A partition is a part of the shared data, perhaps on another server. Its copy is the "fence" by
+    which it refuses outdated writes.
     """
     state, known, record = tx.state, tx.state.record, request.record
     if request.identity != tx.identity:  # mutant: R38 failover

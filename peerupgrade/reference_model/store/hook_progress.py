@@ -1,4 +1,4 @@
-"""Requests to save the progress of the application's hooks.
+"""Requests to save the progress of hooks: the application's once-per-upgrade functions.
 
 Theory of operation: a hook is application code, so its effects elsewhere cannot be fenced. But only
 the newest mastership can save a checkpoint or report success (R1), only while the hook is due
@@ -18,7 +18,10 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def save_hook(tx: Transaction, request: SaveHook) -> Reply:
-    """Save the progress of a hook, unless the master was replaced or the hook is not due."""
+    """Save the progress of a hook, which is a function that the master runs once per upgrade.
+
+    The save is refused if that master was replaced, or if the hook is not due.
+    """
     state, record = tx.state, tx.state.record
     if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
         return Fenced(tx.view)

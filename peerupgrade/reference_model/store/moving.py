@@ -1,8 +1,8 @@
-"""Requests that move documents to the partitions of another layout (R39).
+"""Requests that move documents when shared data is split into a new number of partitions.
 
 Theory of operation: a copy is ignored if the partition knows the key already. So it may arrive
 twice, late, or after newer writes, and several nodes can move the same documents. That requires
-that a partition forgets no key before the move is over; see `documents`.
+that a partition forgets no key before the move is over (R39); see `documents`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ from peerupgrade.reference_model.store.state import DELETED, CollectionState, Tr
 
 
 def import_documents(tx: Transaction, request: Import) -> Reply:
-    """Copy documents to their new partition."""
+    """Copy documents into their new partition while the shared data is being split anew.
+
+    A partition is one part of that data. It ignores a copy whose key it already has.
+    """
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # it may have lost writes (R38)
         return Stale("fence")
@@ -27,7 +30,7 @@ def import_documents(tx: Transaction, request: Import) -> Reply:
 
 
 def remove(tx: Transaction, request: Remove) -> Removed:
-    """Remove documents that have been copied from their earlier partition."""
+    """Remove documents from their old part of the shared data, once copied to the new one."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     for key in request.keys:
         collection.drop(key)

@@ -60,9 +60,10 @@ def attach(tx: Transaction, request: Attach) -> Reply:
 def _would_leave_members_behind(
     tx: Transaction, record: ClusterRecord, persisted: ClusterRecord
 ) -> bool:
-    """True if restoring a node's saved record would lock out a member that fits the current one.
+    """True if restoring the cluster state that a node has saved would lock out a current member.
 
-    Such a member lacks the saved acting version or protocol level.
+    Such a member fits the store's present state, but its release is too old for the saved acting
+    version, or its peerupgrade is too old for the saved protocol level.
     """
     acting, members = persisted.acting, tx.state.members.values()
     # mutant: R36f
@@ -75,7 +76,7 @@ def _would_leave_members_behind(
 
 
 def _is_unformed(record: ClusterRecord, persisted: ClusterRecord) -> bool:
-    """True if a new cluster was created on the wiped store and has not formed yet."""
+    """True if a new cluster was created on the wiped store, and has no acting version yet."""
     return record.generation != persisted.generation and record.acting is None
 
 
@@ -122,7 +123,11 @@ def _attached_member(tx: Transaction, member: Member, known: Member | None) -> M
 
 
 def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) -> None:
-    """Restore the record of an empty store, or of one with a new, unformed cluster (R17)."""
+    """Restore the cluster's state from a node's saved copy, after the store has lost it (R17).
+
+    The store is empty, or has only a new cluster without an acting version. It is not trusted until
+    the other members have had time to bring their copies.
+    """
     state = tx.state
     tx.remove_all_members()
     state.record = replace(persisted, master="")
@@ -137,7 +142,7 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
 
 
 def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) -> None:
-    """Mark the store as unverified, unless that was done on this server process already."""
+    """Note that the store may have lost writes, unless that is known for this server process."""
     if tx.state.unverified_identity != tx.identity or record.identity == tx.identity:
         tx.begin_quarantine(request.quarantine_ms)
         tx.add_history(
@@ -146,7 +151,11 @@ def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) ->
 
 
 def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> None:
-    """Merge a node's saved cluster record into the store's, without lowering anything (R17)."""
+    """Merge the cluster state that a node has saved into the store's, which may have lost writes.
+
+    Versions and counters are never lowered, except by a downgrade that one of the two has recorded
+    (R17).
+    """
     record = tx.state.record
     assert record is not None
     if not is_ahead(persisted, record) and persisted.epoch <= record.epoch:  # mutant: R17

@@ -37,7 +37,7 @@ _NUMBER_GAP = 1000
 
 @dataclass(slots=True)
 class LockState:
-    """The master's lock on one server, and the highest epoch that this server knows."""
+    """The master's lock on one server, and the highest master number (epoch) the server knows."""
 
     token: str = ""
     until_ms: int = 0
@@ -48,7 +48,8 @@ class Checkpoint(Struct, frozen=True):
     """Progress of the conversion of one collection.
 
     Attributes:
-        raised_revision: The revision of the raise that the conversion belongs to.
+        raised_revision: The revision of the cluster's state at which the acting version rose, which
+            identifies the upgrade that the conversion belongs to.
         identity: The server process, because cursors are valid only there.
         cursor: Where the next batch begins.
         older: Whether the current pass has found a document in an older format.
@@ -68,7 +69,10 @@ class Checkpoint(Struct, frozen=True):
 
 
 class Pass(Struct, frozen=True):
-    """Progress of a scan for older documents, for one raise on one server process."""
+    """Progress of a scan for documents in older formats.
+
+    It is valid for one rise of the acting version, and on one server process.
+    """
 
     raised_revision: int
     identity: str
@@ -141,11 +145,12 @@ class CollectionState:
 
 
 class KnownWriter(Struct, frozen=True):
-    """What a partition of the shared data knows about a member that writes to it.
+    """What one part (partition) of the split shared data knows about a member that writes to it.
 
     Attributes:
-        incarnation: The registration of the member that may write; 0 if none may.
-        as_of: The era of the cluster's store and the revision of its members when this was read.
+        incarnation: The number of the member's registration that may write; 0 if none may.
+        as_of: When this was read from the cluster's store: the store's era, which grows with each
+            recovery, and the revision of its list of members.
     """
 
     incarnation: int
@@ -227,19 +232,22 @@ class Transaction:
 
     @property
     def layout(self) -> int:
-        """The number of the layout of partitions that accepts writes; odd while none does (R39)."""
+        """The number of the current way of splitting shared data across servers.
+
+        It is odd during a change of that split, while no writes are accepted (R39).
+        """
         return self.state.record.layout if self.state.record is not None else 0
 
     @property
     def receives_documents(self) -> bool:
-        """True while documents are moved to this partition from an earlier layout."""
+        """True while this part of the shared data receives documents, as the data is split anew."""
         record = self.state.record
         return self.state.writers is not None and record is not None and record.is_moving
 
     def is_fenced(self, epoch: int, token: str) -> bool:
         """True if the caller is no longer master, because a newer one has begun (R1).
 
-        The epoch and the token work as a fencing token.
+        The master's number (its epoch) and its random token work as a fencing token.
         """
         record = self.state.record
         if self.state.writers is not None:  # a partition does not know the tokens of masters
@@ -263,7 +271,7 @@ class Transaction:
         return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
 
     def write(self, record: ClusterRecord, kind: str, by: str, inputs: str = "") -> None:
-        """Write the record, add it to the history and broadcast it."""
+        """Store the cluster's new state, add the change to the history, and broadcast it."""
         before = self.state.record
         self.state.record = record
         self.add_history(kind, by, inputs, before)
@@ -289,7 +297,8 @@ class Transaction:
     def has_freed_name(self, known: Member) -> bool:
         """True if the lease of a member has ended, so that another node may take its name (R51).
 
-        During its upgrade, the rollout and the slot still need the member.
+        A member that has been taken down for its upgrade keeps its name, because the rollout still
+        needs it.
         """
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 
@@ -302,7 +311,8 @@ class Transaction:
     def put_member(self, member: Member) -> None:
         """Write a member and notify the master.
 
-        If the member went down or restarted while it had a slot, the slot notes that (R29).
+        If the member went down or restarted while there was a permission to take it down (a slot),
+        the slot notes that. Only then can the slot be returned (R29).
         """
         known = self.state.members.get(member.id)
         self.state.members[member.id] = member
@@ -324,7 +334,7 @@ class Transaction:
         self._member_changed(node_id, None)
 
     def remove_all_members(self) -> None:
-        """Remove all members and slots."""
+        """Remove all members, and all permissions to take a member down."""
         self.state.members.clear()
         self.state.slots.clear()
 
@@ -333,7 +343,7 @@ class Transaction:
         self.broadcasts.append(MemberChanged(node_id, member, self.state.members_revision))
 
     def skip_forgotten_numbers(self, known: int, record: ClusterRecord) -> int:
-        """Return an epoch or incarnation above all that the store may have forgotten (R30).
+        """Return a number for a new master or registration, above any that was lost (R30).
 
         The store's clock provides one number for each millisecond of the cluster's life. If the
         clock was set back, a fixed gap is added instead.
@@ -342,13 +352,13 @@ class Transaction:
         return age_ms if age_ms > known else known + _NUMBER_GAP
 
     def keep_scheme(self, scheme: str) -> None:
-        """Store a node's version scheme in the cluster record if its list reaches further (R35)."""
+        """Store a node's version scheme for the cluster if its list of versions is longer (R35)."""
         record = self.state.record
         if record is not None:
             self.state.record = replace(record, scheme=latest_scheme(record.scheme, scheme))
 
     def begin_quarantine(self, quarantine_ms: int) -> None:
-        """Mark the store as unverified, and give the members time to restore their state.
+        """Note that the store may have lost writes, and give the members time to restore its state.
 
         No node is admitted and no version rises until a master has verified the store (R16).
         """
@@ -385,13 +395,19 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
 
 
 def _went_down(member: Member, slot: Slot) -> bool:
-    """True if the member is away, or its program has stopped since the slot was taken."""
+    """True if a member has gone out of service since permission was given to take it down.
+
+    It has if it is marked as away, or if its program has become unhealthy since then.
+    """
     has_stopped = not is_healthy(member.health) and member.health_since_ms >= slot.at_ms
     return member.membership is MembershipState.AWAY or has_stopped
 
 
 def _has_restarted(known: Member | None, member: Member) -> bool:
-    """True if its program has exited since the last report, and may be healthy again by now."""
+    """True if a member's program has exited since the member's last report.
+
+    The program may be healthy again by now, so its count of restarts is compared.
+    """
     if known is None or known.health is None or member.health is None:
         return False
     return member.health.restarts > known.health.restarts

@@ -1,1 +1,1 @@
-"""Runs the application's own code: its callbacks, hooks, upgrade steps and checks."""
+"""Runs the application's own code: its callbacks, migrations, upgrade steps and checks."""

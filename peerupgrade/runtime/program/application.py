@@ -118,10 +118,10 @@ _CHANGE_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
 
 
 class ApplicationRunner:
-    """Runs the application's callbacks when the node's core asks, and reports their results.
+    """Runs the application's callbacks when the node's decision logic asks, and reports results.
 
-    `feed` gives the core a result, and `spawn` starts a task that ends with the node. The progress
-    of hooks is saved in `store`.
+    `feed` gives that logic a result, and `spawn` starts a task that ends with the node. The
+    progress of hooks (functions that run once per upgrade) is saved in `store`.
     """
 
     def __init__(
@@ -143,7 +143,7 @@ class ApplicationRunner:
         self._stop_note = ""
 
     def perform(self, effect: ApplicationEffect) -> None:
-        """Start or cancel the application code that an effect of the core names; do not wait."""
+        """Start or cancel application code, as the node's decision logic has asked; do not wait."""
         match effect:
             case Switch():
                 self._spawn(self._switch(effect))

@@ -108,7 +108,7 @@ class Guards:
 
     @property
     def current(self) -> Behaviour | None:
-        """The version that the caller's guarded operation behaves as; None outside of one."""
+        """The version that the caller's request or job keeps; None outside of `Node.guard`."""
         operation = current_operation()
         return operation.behaviour if operation is not None and operation.guards is self else None
 
@@ -118,10 +118,10 @@ class Guards:
         return len(self._operations)
 
     def begin_if_steady(self, name: str) -> Operation | None:
-        """Begin a guarded operation on the fast path, if the node operates normally.
+        """Begin a request or job that keeps one version, quickly, if the node runs normally.
 
-        Return None in any other state, or inside another operation. The caller must then take the
-        slow path through the node.
+        Return None if the node is in any other state, or inside another such operation. The caller
+        must then take the slow path through the node.
         """
         steady, outer, now_s = self.steady, current_operation(), self.now_s()
         if steady is None or now_s >= steady.until_s or steady.process != KNOWN_PROCESS_ID[0]:
@@ -139,7 +139,7 @@ class Guards:
         return operation
 
     def begin(self, behaviour: Behaviour, name: str) -> Operation:
-        """Begin a guarded operation that keeps the given version until it ends."""
+        """Begin tracking a request or job that keeps the given version until it ends."""
         steady = self.steady
         gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
         operation = Operation(self, behaviour, gates, name, self.now_s(), current_operation())
@@ -148,7 +148,7 @@ class Guards:
         return operation
 
     def end(self, operation: Operation) -> None:
-        """End a guarded operation, and wake the tasks that wait for operations to end."""
+        """Stop tracking a request or job, and wake the tasks that wait for it to end."""
         operation.guards = None
         del self._operations[operation]
         _current.set(operation.outer)  # `reset` would fail if another task ends the operation
@@ -162,11 +162,17 @@ class Guards:
                 self._loop.call_soon_threadsafe(self._changed.set)
 
     def are_drained(self, keep: Behaviour | None) -> bool:
-        """Return True if all running operations behave as `keep`; for None, if none is running."""
+        """Return True if all running requests and jobs use the version `keep`.
+
+        If `keep` is None, return True only if none is running.
+        """
         return all(operation.behaviour == keep for operation in tuple(self._operations))
 
     async def drained(self, keep: Behaviour | None) -> None:
-        """Wait until all running operations behave as `keep`; for None, until none is running."""
+        """Wait until all running requests and jobs use the version `keep`.
+
+        If `keep` is None, wait until none is running.
+        """
         self._waiters += 1
         try:
             while not self.are_drained(keep):
@@ -176,7 +182,7 @@ class Guards:
             self._waiters -= 1
 
     def oldest(self, keep: Behaviour | None, node: str) -> str:
-        """Describe the oldest running operation that does not behave as `keep`, or return ""."""
+        """Describe the oldest running request or job not at version `keep`, or return ""."""
         for operation in tuple(self._operations):
             if operation.behaviour != keep:
                 age_s = self.now_s() - operation.began_s

@@ -1,10 +1,10 @@
-"""The application's `before` hooks and migrations: their registration, and how they run.
+"""Registers and runs hooks: the application's functions that run once in each upgrade.
 
-Theory of operation: the master runs the hooks that are due one after the other, each from its
-checkpoint in the store. Every checkpoint carries the master's epoch, a number that grows with each
-new master. It serves as a fencing token: the store rejects the checkpoints of a former master. A
-hook has succeeded once the store has recorded its success; a new master continues with the
-remaining hooks.
+Theory of operation: `before` hooks run before the acting version rises, and migrations after it.
+The master runs the hooks that are due one after the other, each from its checkpoint in the store.
+Every checkpoint carries the master's epoch, a number that grows with each new master. It serves as
+a fencing token: the store rejects the checkpoints of a former master. A hook has succeeded once the
+store has recorded its success; a new master continues with the remaining hooks.
 """
 
 from __future__ import annotations
@@ -114,11 +114,11 @@ class HookRecorder:
 
     @property
     def epoch(self) -> int:
-        """The epoch of the master that runs the hook: a number that grows with each master."""
+        """The number of the master that runs this function. Later masters have higher ones."""
         return self._run.epoch
 
     async def save(self, **changes: Any) -> None:
-        """Save the hook's progress in the store, with the given fields changed.
+        """Save the progress of a once-per-upgrade function in the store, with these fields changed.
 
         Raises:
             RefusedError, UnavailableError: These are raised as in `StepContext.save`.
@@ -145,7 +145,10 @@ class HookRecorder:
         self.state = new
 
     async def save_failure(self, error: Exception) -> None:
-        """Save a hook's error for operators. If the store is down, it is only in the local log."""
+        """Save the error of a once-per-upgrade function in the store, where operators see it.
+
+        If the store is down, the error is only in the local log.
+        """
         with contextlib.suppress(PeerUpgradeError):
             failure = masked(f"{type(error).__name__}: {error}")
             await self.save(failure=failure[:_ERROR_CHARS_MAX])
@@ -200,10 +203,10 @@ _Function = TypeVar("_Function", bound=HookFunction)
 
 
 class Register(Protocol):
-    """A decorator that registers a hook and returns it unchanged."""
+    """A decorator that registers a function to run once in an upgrade, and returns it unchanged."""
 
     def __call__(self, hook: _Function, /) -> _Function:
-        """Register a hook."""
+        """Register a function that the master runs once in an upgrade."""
         ...
 
 
@@ -216,7 +219,10 @@ class _Hook:
 
 
 class Hooks:
-    """The application's `before` hooks and migrations, which the master runs once per upgrade."""
+    """The application's functions that the master runs once per upgrade, called hooks.
+
+    `before` hooks run before the acting version rises, and migrations after it.
+    """
 
     def __init__(self, parse: Callable[[str], Version] = parse_version) -> None:
         self._parse = parse
@@ -226,7 +232,7 @@ class Hooks:
     def register(
         self, phase: HookPhase, version: str, name: str, *, last: bool = False
     ) -> Register:
-        """Make a decorator that registers a hook, by default under the name of the function.
+        """Make a decorator that registers a hook: a function that the master runs once per upgrade.
 
         Args:
             phase: Whether the hook runs before the acting version rises, or after it as a
@@ -257,19 +263,26 @@ class Hooks:
         return add
 
     def register_command(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Register an agent's command as a hook for every version that the cluster rises to."""
+        """Register an agent's command, to run once for each version that the cluster rises to."""
         self._commands[phase] = hook
 
     @property
     def versions(self) -> Mapping[str, frozenset[Version]]:
-        """The versions that have hooks, by phase, as the node announces them to the cluster."""
+        """The versions for which once-per-upgrade functions are registered, by phase.
+
+        The phase says whether they run before or after the acting version rises. The node announces
+        these versions to the cluster.
+        """
         by_phase: dict[str, frozenset[Version]] = {
             phase: frozenset(hook.version for hook in hooks) for phase, hooks in self._hooks.items()
         }
         return by_phase | {phase.command: frozenset() for phase in self._commands}
 
     async def run(self, effect: RunHooks, store: Store) -> None:
-        """Run the hooks that are due and unfinished. The first error ends the run and is raised."""
+        """Run the application's once-per-upgrade functions that are due and have not finished.
+
+        The first error ends the run and is raised.
+        """
         reply = await store.call(ReadSnapshot())
         if not isinstance(reply, SnapshotRead):
             raise UnavailableError("the hooks cannot start: the store does not answer")

@@ -113,7 +113,10 @@ class BuiltInSteps(Protocol):
         """Let the program receive requests again."""
 
     def is_done(self, context: TurnContext) -> Awaitable[bool | None] | bool | None:
-        """Tell whether an interrupted step was completed; None lets an operator decide."""
+        """Return True if an interrupted step was completed, or False if it must run again.
+
+        None lets an operator decide.
+        """
 
     def installed(self) -> Awaitable[str] | str:
         """Return the installed version. Called at the start, on SIGHUP and after each step."""
