@@ -50,10 +50,11 @@ def decide_admission(
 
 
 def violated_level_rule(level: int, lowest: int, highest: int) -> str:
-    """Return the rule that refuses a release of peerupgrade for its protocol levels, or "".
+    """Return the rule that refuses a release of peerupgrade as incompatible; "" if none does.
 
-    The release speaks the levels from `lowest` to `highest`. It must speak the cluster's `level`
-    and also the one before, which members may still use (R36).
+    The protocol between nodes has numbered levels, and the release speaks those from `lowest` to
+    `highest`. It must speak the cluster's `level` and also the one before, which members may still
+    use (R36).
     """
     if highest < level:  # mutant: R36
         return Rule.LEVEL_TOO_LOW

@@ -179,7 +179,7 @@ class NodeCore:
         return effects
 
     def clone(self, rng: Rng) -> NodeCore:
-        """Return a copy of the node that continues independently, for exploring other orders."""
+        """Return an independent copy of the node, so that a test can try other orders of events."""
         clone, timers = copy(self), copy(self.timers)
         clone.rng, clone.timers = rng, timers
         clone.membership = membership = self.membership.clone(rng, timers)

@@ -26,7 +26,7 @@ _NO_SCOPE: _Scope = (0, "", ())
 
 @dataclass(slots=True)
 class ConversionWatch:
-    """The master's record of which collections were scanned and found fully converted."""
+    """The master's notes on which collections of shared data were found fully converted."""
 
     _read_after: int = 0  # the raise that had settled when the counters were read
     _scope: _Scope = _NO_SCOPE  # the raise and the servers for which the scans are valid
@@ -35,25 +35,29 @@ class ConversionWatch:
     _confirmed: _Scope = _NO_SCOPE
 
     def snapshot_read(self, snapshot: Snapshot) -> None:
-        """Note whether a new snapshot's counters were read after all members had switched.
+        """Note whether a snapshot of the store was read after all members had switched versions.
 
-        Only then can they prove that no older document is left.
+        Only then can its counters of documents prove that none is left in an older format.
         """
         record = snapshot.record
         settled = record is not None and record.is_settled and not snapshot.missing_partitions
         self._read_after = record.raised_revision if record is not None and settled else 0
 
     def collection_audited(self, collection: str, result: Audited) -> None:
-        """Note a collection whose scan is complete and has found no older document."""
+        """Note that a complete scan of a collection has found no document in an older format."""
         if result.ended and not result.older:
             self._scanned |= {collection}
 
     def commit_begins(self, snapshot: Snapshot, *, proves_data: bool) -> None:
-        """Note whether the master's next commit is to prove that replicas have all conversions."""
+        """Note that the master is about to write a decision to the store.
+
+        With `proves_data`, the replicas' confirmation of that write will prove that they also have
+        all converted documents, which were written earlier.
+        """
         self._confirming = _scope_of(snapshot) if proves_data else None  # mutant: R18b
 
     def commit_is_durable(self) -> None:
-        """Note that the replicas have confirmed the last commit."""
+        """Note that the store's replicas have confirmed the master's last write."""
         if self._confirming is not None:
             self._confirmed = self._confirming
 
@@ -90,9 +94,11 @@ class ConversionWatch:
 
 
 def is_data_pending(snapshot: Snapshot) -> bool:
-    """True after all members have switched, while the data version has yet to follow.
+    """True if all members have switched, but shared data may still have older formats.
 
-    It is false while the store is unverified, or the number of partitions changes.
+    The data version, the oldest version whose formats may be in use, is then below the acting
+    version. The result is false while the store may have lost writes, and while the data is being
+    divided into another number of partitions.
     """
     record = snapshot.record
     if record is None or not snapshot.verified:

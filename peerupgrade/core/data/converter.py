@@ -119,12 +119,11 @@ class Converter:
         return self._convert(reply)
 
     def _is_forgotten(self, format_: Version | None) -> bool:
-        """True for a format that is older than the data version, so that none should be left.
+        """True for a format so old that all its documents should have been converted already.
 
-        Only a server that has lost writes has such documents.
-
-        No member need be able to read it. It is converted nevertheless: if that fails, the document
-        is parked, and an operator hears of it.
+        Such a format is below the cluster's data version, and only a server that has lost writes
+        still has documents in it. No member need be able to read them. They are converted
+        nevertheless. If that fails, the document is set aside ("parked"), and an operator is told.
         """
         return format_ is not None and self._oldest is not None and format_ < self._oldest
 

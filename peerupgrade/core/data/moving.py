@@ -21,7 +21,7 @@ _PAUSE_SHARE = 2.0  # the pause after a request, as a multiple of its duration
 
 @dataclass(slots=True)
 class MoveWatch:
-    """The master's progress in moving documents to a new set of partitions.
+    """The master's progress in redistributing shared data over a new number of partitions.
 
     Attributes:
         full: Whether to move at full speed, regardless of the application.
@@ -36,7 +36,10 @@ class MoveWatch:
     _asked_s: float = 0.0
 
     def next_request(self, now: float, snapshot: Snapshot) -> MoveDocuments | None:
-        """Return the next request to move documents; None if none is known to be left."""
+        """Return the next request to move documents of shared data to their new partitions.
+
+        The result is None if no document is known to be left in the old partitions.
+        """
         assert snapshot.record is not None
         if self._layout != snapshot.record.layout:
             self._layout, self._cursors, self._empty = snapshot.record.layout, {}, frozenset()

@@ -68,7 +68,10 @@ from peerupgrade.core.model.snapshot import Snapshot
 
 
 class Question(Struct, frozen=True):
-    """A request to one server: a partition, or the cluster's own store if `place` is None."""
+    """A request to one of the servers over which shared data is spread.
+
+    `place` is a partition of that data, or None for the cluster's own store.
+    """
 
     place: Place | None
     request: ServerRequest
@@ -84,7 +87,10 @@ Dialogue: TypeAlias = Generator[Sequence[Question], Sequence[Reply], _T]
 
 
 def concerns_partitions(request: Request) -> bool:
-    """True if a request may have to be sent to partitions of the shared data, too."""
+    """True if a request may need more servers than the cluster's own store.
+
+    Shared data can be split into partitions, each of which may be on another server.
+    """
     if isinstance(request, Commit):
         return bool(request.partitions)
     return isinstance(request, _OF_PARTITIONS)
@@ -122,10 +128,11 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
 
 
 def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> ClusterRecord:
-    """Return the one of two cluster records that says where the shared data is.
+    """Return whichever of two cluster records tells on which servers the shared data is now.
 
-    A store can lose its latest record. Until it was verified again, or another cluster has formed
-    there, the lost one counts.
+    `record` was just received, and `known` is the one used so far. A store can lose its latest
+    record. The lost record still counts until the store has been verified again, or another cluster
+    has formed there.
     """
     if known is None:
         return record
@@ -217,7 +224,10 @@ def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
 
 
 def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord | Reply]:
-    """Read the current cluster record, and pass it on to the partition if one is given."""
+    """Read the current cluster record, and copy it to the data partition `place`, if given.
+
+    The result is the record, or else the reply that came instead.
+    """
     if place is None:
         reply = yield from _ask(None, ReadRecord())
         view = reply if isinstance(reply, View) else None
@@ -339,7 +349,7 @@ def _cursor(at: _Position) -> str:
 
 
 def _ask_part(request: Convert | Audit, record: ClusterRecord) -> Dialogue[Reply]:
-    """Send a conversion or an audit to the partition that it concerns.
+    """Send a request to convert or scan documents to the partition that holds them.
 
     If the partition refuses a conversion, it gets the current cluster record and is asked again.
     """
@@ -535,7 +545,7 @@ def _read_unmoved(snapshot: Snapshot, earlier: Layout) -> Dialogue[dict[str, int
 
 
 def _is_current(reply: Reply, record: ClusterRecord) -> bool:
-    """True if a partition's reply shows that it has this cluster record, or a newer one."""
+    """True if a data partition's reply shows that it has this cluster record, or a newer one."""
     part: Snapshot | None = reply.snapshot if isinstance(reply, SnapshotRead) else None
     if part is None or part.record is None or not part.verified:
         return False
@@ -545,7 +555,7 @@ def _is_current(reply: Reply, record: ClusterRecord) -> bool:
 
 
 def _exclude(request: Exclude) -> Dialogue[Reply]:
-    """Exclude a member; it is done once no partition accepts its writes any longer."""
+    """Remove a member, and succeed only once no server of shared data accepts its writes."""
     reply = yield from _ask(None, request)
     if not isinstance(reply, Done | NotMember):
         return reply
@@ -568,7 +578,10 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
 
 
 def _commit(request: Commit) -> Dialogue[Reply]:
-    """Commit a cluster record, once the partitions' replicas have the data that it relies on."""
+    """Write a master's decision to the store, after contacting the data partitions it relies on.
+
+    The reply calls the write durable only if the replicas of these partitions are up to date, too.
+    """
     durable = True
     if request.partitions:
         places = request.record.layouts[-1].places  # where the data was until now

@@ -1,4 +1,4 @@
-"""Progress of conversions and hooks, calculated from a snapshot."""
+"""Progress of data conversions and of the program's run-once functions ("hooks")."""
 
 from __future__ import annotations
 
@@ -108,14 +108,17 @@ def _progress(
 
 
 class HookProgress(Struct, frozen=True):
-    """Progress of a hook that has begun; `remaining_s` is an estimate, None if unknown."""
+    """The progress of a hook, a function such as a migration that runs once for the cluster.
+
+    `remaining_s` is an estimate, or None if it is unknown.
+    """
 
     state: HookState
     remaining_s: float | None
 
     @property
     def share(self) -> float:
-        """Completed share of the hook, from 0 to 1."""
+        """The completed fraction of a run-once function such as a migration, from 0 to 1."""
         if self.state.finished:
             return 1.0
         return min(1.0, self.state.done / self.state.total) if self.state.total else 0.0
@@ -125,7 +128,8 @@ class HookProgress(Struct, frozen=True):
 def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     """Return the versions whose hooks must run in the current phase of the upgrade.
 
-    A version counts if a member has hooks for it or has announced some, or if one of its hooks has
+    Hooks are functions that run once for the cluster, before or after the acting version rises. A
+    version counts if a member has hooks for it or has announced some, or if one of its hooks has
     begun and not finished.
     """
     record = snapshot.record
@@ -150,9 +154,10 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
 
 
 def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedRecord:
-    """Return the cluster record with a note of the hooks that members have for this raise.
+    """Return the cluster record with a note of the hooks that members have for this upgrade.
 
-    The hooks remain due even if the programs that have them leave, or are rolled back.
+    Hooks are functions that run once for the cluster, such as migrations. Once noted, they remain
+    due even if the programs that have them leave, or are rolled back.
     """
     hooks = {
         (phase, version)
@@ -166,7 +171,10 @@ def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedReco
 
 
 def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
-    """Return the serving members that can run the due hooks of all the `wanted` versions."""
+    """Return the serving members that can run the due hooks of all the `wanted` versions.
+
+    Hooks are functions that run once for the cluster, such as migrations.
+    """
     job = snapshot.record.job if is_formed(snapshot) else None
     if job is None:
         return []
@@ -179,21 +187,28 @@ def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[s
 
 
 def hook_versions(member: Member, phase: str) -> frozenset[Version]:
-    """Return the versions for which a member has hooks in this phase."""
+    """Return the versions for which a member has hooks, functions that run once per cluster.
+
+    `phase` selects those that run before the acting version rises, or the migrations after it.
+    """
     if has_command(member, phase):  # a member that is away reports a new version, but no hooks
         return frozenset((member.installed,))
     return frozenset(member.steps.get(phase, ()))
 
 
 def has_command(member: Member, phase: str) -> bool:
-    """True if the member is an agent that can run the hook of any version in this phase."""
+    """True if the member is an agent with a command to run once per upgrade, in this phase.
+
+    `phase` is either before or after the acting version rises. Unlike a program's own functions for
+    these phases, such a command applies to every version.
+    """
     return HookPhase(phase).command in member.steps
 
 
 def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
-    """True if the due hooks include both commands of agents and functions of programs.
+    """True if both agents' commands and programs' functions are due to run once for the cluster.
 
-    No single master can run all of them then.
+    The master runs these hooks, and no single master can run both kinds.
     """
     kinds = {
         has_command(member, job.phase)
@@ -204,7 +219,11 @@ def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
 
 
 def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
-    """Return the progress of every due hook that has begun; `now_ms` is on the store's clock."""
+    """Return the progress of every due hook that has begun.
+
+    Hooks are functions that run once for the cluster, such as migrations. `now_ms` is the time on
+    the store's clock.
+    """
     record = snapshot.record
     job = record.job if record is not None else None
     if job is None:

@@ -97,7 +97,10 @@ def new_changes(
 
 
 def _is_same_master(entry: Mapping[str, str], earlier: Mapping[str, str]) -> bool:
-    """True if a master was soon elected again, as happens while no other node can take over."""
+    """True if two history entries show the same node being elected master twice in a short time.
+
+    That happens while no other node can take over.
+    """
     return (
         entry["kind"] == earlier["kind"] == HistoryKind.MASTER
         and entry["by"] == earlier["by"]

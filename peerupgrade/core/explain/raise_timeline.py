@@ -1,4 +1,4 @@
-"""How long each part of a raise took, as its master saw it."""
+"""How long each phase of a raise of the acting version took, as the master saw it."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class RaiseWatch:
     _confirmed_s: dict[str, float] = field(default_factory=dict)
 
     def record_changed(self, now_s: float, record: ClusterRecord) -> RaiseTimeline | None:
-        """Handle a new cluster record; return the timeline of a raise if this completes one."""
+        """Handle a new cluster record; return the timeline if it completes a version switch."""
         floor = self._floor
         if record.is_raising:
             if floor is None or record.floor_revision != floor.floor_revision:
@@ -83,12 +83,12 @@ class RaiseWatch:
         return self._timeline(now_s, floor) if self._confirmed_s else None
 
     def floor_acknowledged(self, now_s: float, name: str, revision: int) -> None:
-        """Note when a member has acknowledged the start of the current raise."""
+        """Note when a member has acknowledged that the acting version is about to rise."""
         if self._floor is not None and revision >= self._floor.floor_revision:
             self._acknowledged_s.setdefault(name, now_s)
 
     def member_changed(self, now_s: float, member: Member) -> None:
-        """Note when a member has acknowledged the current raise, or confirmed its version."""
+        """Note when a member has acknowledged the coming acting version, or has switched to it."""
         if self._floor is None:
             return
         self.floor_acknowledged(now_s, member.id, member.acknowledged_revision)

@@ -107,15 +107,15 @@ def rollout_blockers(
 def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) -> Blocker:
     """Return the blocker for a master that must hand over its role before it is upgraded.
 
-    The store does not know when a pause, a stage or a closed window ended, so their time counts
-    towards the age of this blocker, too.
+    The blocker's age can include a pause, a wait between stages or a closed maintenance window,
+    because the store does not know when these ended.
     """
     since_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, soaks_until_ms(snapshot))
     return reasons.handover(master, since_ms, is_overdue=now_ms >= since_ms + _HANDOVER_MS)
 
 
 def _responds(member: Member, unreachable: Collection[str]) -> bool:
-    """True if gossip reaches the member; False if it does not gossip at all."""
+    """True if the member takes part in gossip, the nodes' mutual pings, and is reachable by it."""
     return bool(member.gossip) and member.id not in unreachable
 
 
@@ -159,7 +159,10 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
 def _paused(
     snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
 ) -> Iterator[Blocker]:
-    """Yield the blocker for a paused rollout, unless the member that caused it has its own."""
+    """Yield the blocker that says that the rollout is paused.
+
+    It is left out if a member has caused the pause, and another blocker describes that member.
+    """
     pause = rollout.pause
     if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
         return

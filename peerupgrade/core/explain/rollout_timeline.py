@@ -86,9 +86,9 @@ class StepTimes:
             steps.append((what, now_s))
 
     def add_to(self, request: Request) -> Request:
-        """Add the durations of the steps to a commit that ends node upgrades, for the history.
+        """Add the steps' durations to a master's write that ends node upgrades, for the history.
 
-        Any other request is returned unchanged.
+        Any other request to the store is returned unchanged.
         """
         if not isinstance(request, Commit) or request.kind != DecisionKind.TURN_ENDED:
             return request

@@ -83,7 +83,7 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
 
 
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
-    """Add blockers for a refused commit, drained members and premature schema changes."""
+    """Add blockers for a refused decision, drained members and premature schema changes."""
     extended, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)

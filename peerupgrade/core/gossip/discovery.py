@@ -65,9 +65,8 @@ class Discovery:
     ) -> tuple[dict[str, str], list[Member]]:
         """Find the store's members that gossip does not know, at most every few seconds.
 
-        Returns:
-            The gossip addresses of unknown members, by id; and those of them that serve but have
-            not answered an introduction.
+        The result is a pair. First come the gossip addresses of these members, by name. Second come
+        the serving ones among them that were contacted last time, and have not answered.
         """
         if now < self._introduce_not_before_s:
             return {}, []

@@ -136,8 +136,8 @@ class Gossip:
     def _may_begin_raise(self, me: Heartbeat) -> bool:
         """True if this node is the last one to get a new version, and serves with it.
 
-        Its report will then start a raise, which a packet to every node would delay. So its
-        heartbeat is only forwarded a moment later.
+        Its report to the store will then make the acting version rise, which sending a packet to
+        every node would delay. So its new state is only gossiped a moment later.
         """
         if me.membership is not MembershipState.SERVING or me.operating in ("", me.installed):
             return False
@@ -145,11 +145,11 @@ class Gossip:
         return all(heartbeats[name].installed == me.installed for name in self.roster.present)
 
     def registration_confirmed(self, now: float, asked_s: float) -> list[Effect]:
-        """Correct gossip that shows a later start of this node, after the store confirmed this one.
+        """Overrule gossip about a newer process of this name, if the store still accepts this one.
 
-        Usually a later start means that another process has taken this node's place. But if the
-        store confirms this process afterwards, it has lost the later start, for example in a wipe.
-        `asked_s` is when the confirmation was requested.
+        Usually such gossip means that another process has taken this node's place. But if the store
+        confirms this process afterwards, the store has lost the newer registration, for example in
+        a wipe. `asked_s` is when the confirmation was requested.
         """
         later, heard_s = self._later_start, self.later_start_heard_s
         if later is None or heard_s is None or asked_s < heard_s:  # mutant: later start
@@ -186,7 +186,7 @@ class Gossip:
     def forget_strangers(self, now: float, members: Container[str]) -> list[Effect]:
         """Mark unreachable nodes as gone if the store does not list them as members.
 
-        Their goodbye must have been lost.
+        The packets in which they announced that they were leaving must have been lost.
         """
         failed = (
             name for name, state in self.roster.not_alive.items() if state is Condition.FAILED
@@ -206,8 +206,8 @@ class Gossip:
     def record_applied(self, now: float, record: ClusterRecord, *, master: bool) -> list[Effect]:
         """Note that the node has applied a newer cluster record.
 
-        `master` says that the node has committed it itself. Then it later sends the record by
-        gossip, too.
+        `master` says that this node wrote the record to the store. In that case it later spreads
+        the record by gossip, in addition to the store's broadcast.
         """
         self.record, self._record_s = record, now
         if not master or self.me is None:

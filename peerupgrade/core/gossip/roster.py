@@ -17,8 +17,9 @@ _ABSENT = (Condition.FAILED, Condition.LEFT)
 def supersedes(new: Heartbeat, known: Heartbeat) -> bool:
     """True if `new` is newer gossip about a node than `known`, and so replaces it.
 
-    A later incarnation or number is newer. With equal numbers, the worse condition counts, until
-    the node refutes it with a higher number.
+    Gossip from a later start of the node ("incarnation") is newer, and within one start, gossip
+    with a higher number. With equal numbers, the worse condition counts, such as failed over alive,
+    until the node refutes it with a higher number.
     """
     return _order(new) > _order(known)  # mutant: heartbeat
 

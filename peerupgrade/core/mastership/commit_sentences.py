@@ -1,4 +1,4 @@
-"""What the log says about each decision that the master has committed."""
+"""What the log says about each decision that the master has written to the store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the application's hooks while this node is master.
+"""Runs the program's hooks, run-once functions such as migrations, while this node is master.
 
 Which hooks are due is part of the cluster record (`ClusterRecord.job`), so the next master
 continues with them. Hooks that run before a raise start last, once nothing else blocks it.
@@ -29,30 +29,30 @@ class DueHooks:
     _running: Job | None = None
 
     def begin(self) -> None:
-        """Forget the results of an earlier mastership."""
+        """Forget the results of hooks, such as migrations, from this node's last time as master."""
         self.failure, self.needs_other_master, self.finished = "", False, None
 
     def stop(self) -> list[Effect]:
-        """Interrupt the running hooks."""
+        """Interrupt the program's run-once functions ("hooks"), such as migrations."""
         running, self._running = self._running, None
         return [] if running is None else [StopHooks()]
 
     def succeed(self, job: Job) -> bool:
-        """Note that a run of hooks has succeeded; return False if it is not the current run."""
+        """Note that hooks, such as migrations, have succeeded; return False for an outdated run."""
         if job != self._running:
             return False
         self._running, self.finished, self.failure = None, job, ""
         return True
 
     def fail(self, job: Job, error: str) -> bool:
-        """Note that a run of hooks has failed; return False if it is not the current run."""
+        """Note that a hook, such as a migration, has failed; return False for an outdated run."""
         if job != self._running:
             return False
         self._running, self.failure = None, error
         return True
 
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
-        """Start the hooks that are due, and stop those that are no longer due."""
+        """Start the run-once functions ("hooks") that are due, and stop those no longer due."""
         record = snapshot.record if snapshot.verified else None
         if record is not None and record.job != self.finished:
             self.finished = None  # after a downgrade, the same job is due again

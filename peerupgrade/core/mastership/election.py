@@ -192,7 +192,11 @@ class Mastership:
         return []
 
     def claim_replied(self, now: float, reply: Reply) -> list[Effect]:
-        """Become master if the store has assigned an epoch while the lock is still valid."""
+        """Become master if the store has assigned an epoch while the lock is still valid.
+
+        The epoch is a number that grows with each new master, so that the store can refuse the
+        writes of earlier ones.
+        """
         if self.phase is not ElectionPhase.CLAIMING:
             return []
         if not isinstance(reply, Claimed) or self._is_expiring(now):

@@ -229,22 +229,22 @@ class Master:
         return []
 
     def receive_verification(self, now: float, verification: int) -> None:
-        """Note when this node learned that the store is unverified.
+        """Note when this node learned that the store may have lost writes.
 
-        The master also times the following quarantine on its own clock, because the server's clock
-        may jump (R16).
+        The store is trusted again only after a waiting time. The master measures that time on its
+        own clock as well as the server's, because the server's clock may jump (R16).
         """
         if verification != self._verification:
             self._verification, self._unverified_since_s = verification, now
 
     def hooks_done(self, now: float, job: Job, epoch: int) -> list[Effect]:
-        """Continue after the application's hooks have succeeded."""
+        """Continue the upgrade after the program's hooks, such as migrations, have succeeded."""
         if epoch != self.epoch or not self.hooks.succeed(job):
             return []
         return self.decide(now)
 
     def hooks_failed(self, now: float, job: Job, epoch: int, error: str) -> list[Effect]:
-        """Report a failed hook; it is repeated after a pause."""
+        """Report that a hook, such as a migration, has failed; it is repeated after a pause."""
         if epoch != self.epoch or not self.hooks.fail(job, error):
             return []
         self._not_before_s = now + _PAUSE_S
@@ -296,7 +296,7 @@ class Master:
         return effects + self.decide(now)
 
     def _commit_refused(self, now: float, request: Commit, rule: str) -> list[Effect]:
-        """Handle a commit that the store has refused: read the store again after a pause.
+        """Read the store again after a pause, because it has refused the master's decision.
 
         The pause grows each time, because the same decision may follow.
         """
@@ -311,10 +311,10 @@ class Master:
         return effects
 
     def _has_caught_up(self, request: Request, reply: Reply) -> bool:
-        """True if a commit failed on changes of members that the master's copy now has.
+        """True if the store refused a decision over member changes that the master has since seen.
 
-        Then the store need not be read again. Reading thousands of members takes so long that the
-        next one would change meanwhile.
+        Then the store need not be read again. Reading thousands of members takes so long that
+        another member would change meanwhile.
         """
         snapshot = self.snapshot
         if not (isinstance(request, Commit) and isinstance(reply, Conflict) and snapshot):
@@ -338,7 +338,7 @@ class Master:
         return [Emit(EventName.PARTITIONS_CHANGED, changed, sentence)]
 
     def _changed_partitions(self, snapshot: Snapshot) -> list[str]:
-        """Return the partitions whose server has restarted, has failed over or is another one."""
+        """Return the partitions of shared data whose server has restarted or was replaced."""
         layout = snapshot.record.layout if snapshot.record is not None else 0
         known = self._partition_servers
         current = {(layout, at): server for at, server in enumerate(snapshot.partitions) if server}
@@ -425,10 +425,10 @@ class Master:
         return [committed, *self.decide(now)]
 
     def _awaits_answers(self, request: Commit, record: ClusterRecord | None) -> bool:
-        """Note which members must answer a commit; return True if the master should wait.
+        """Note which members must confirm the decision just written; True means to wait for them.
 
-        It does not wait if something else has changed. Otherwise a decision would find nothing to
-        do, and only delay this node's own answer.
+        The master does not wait if something else has changed. If nothing has, deciding again would
+        find nothing to do, and only delay this node's own confirmation.
         """
         snapshot = self.snapshot
         if request.kind not in _ANSWERED or snapshot is None or self._stale:
@@ -481,10 +481,11 @@ class Master:
         )
 
     def _apply_acknowledgements(self, snapshot: Snapshot) -> None:
-        """Apply the members' acknowledgements of the current raise, and drop older ones.
+        """Add members' acknowledgements of the coming acting version to the snapshot.
 
-        They are kept after use, because the copy may be read again from the store, which does not
-        have them. They can also arrive before the reply to the commit that they acknowledge.
+        Those for earlier versions are dropped. The others are kept after use, because the snapshot
+        may be read again from the store, which does not have them. They can also arrive before the
+        store's reply to the write that they acknowledge.
         """
         record = snapshot.record
         if record is not None and self.acknowledged:

@@ -13,7 +13,8 @@ from peerupgrade.core.model.snapshot import Snapshot
 def needs_caretaker(state: Snapshot | View | None) -> bool:
     """True while the cluster needs a master so badly that even an observer may be elected.
 
-    That is while it must be formed, its store verified, or a downgrade finished.
+    An observer is a node, such as a shell, that normally only follows the acting version. It may be
+    master while the cluster must be formed, its store verified, or a downgrade finished.
     """
     record = state.record if state is not None else None
     if state is None or record is None:

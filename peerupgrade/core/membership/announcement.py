@@ -21,7 +21,10 @@ _LEVEL = 2  # masters below this protocol level do not understand direct acknowl
 
 
 class Announcement(Struct, frozen=True):
-    """The start of a raise that this member has last acknowledged, without saving it to disk."""
+    """This member's acknowledgement that the acting version is about to rise.
+
+    To save time, the cluster record that announced it is at first not saved to disk.
+    """
 
     revision: int  # the revision of the record that announced the raise
     epoch: int
@@ -32,7 +35,7 @@ class Announcement(Struct, frozen=True):
         return record.revision == self.revision and record.epoch == self.epoch
 
     def is_overdue(self, now_s: float) -> bool:
-        """True if the raise has stalled, so its announcement should be saved after all."""
+        """True if the announced rise of the acting version has stalled, so it should be saved."""
         return now_s >= self.at_s + _USUAL_S  # mutant: R19c
 
 
@@ -40,7 +43,7 @@ NO_ANNOUNCEMENT = Announcement(0, 0, 0.0)
 
 
 def only_announces_raise(saved: ClusterRecord | None, record: ClusterRecord) -> bool:
-    """True if a newer cluster record only announces a raise, compared with the saved one.
+    """True if a record differs from the saved one only in announcing a higher acting version.
 
     Such a record lifts the admission floor, the oldest release that may join, and changes nothing
     that a member acts on.

@@ -74,7 +74,11 @@ class NodeConfig(Struct, frozen=True):
 
     @property
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
-        """The versions for which this node has hooks, by phase, as it reports them to the store."""
+        """The versions for which this node has hooks, as it reports them to the store.
+
+        Hooks are functions that run once for the cluster. They are listed by phase: before or after
+        the acting version rises.
+        """
         announced = {
             str(phase): tuple(sorted(versions))
             for phase, versions in self.steps.items()

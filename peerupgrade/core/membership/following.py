@@ -134,9 +134,10 @@ class Following(Knowledge):
 
     @property
     def _is_draining(self) -> bool:
-        """True while the program may still behave in a way that the saved record has ended.
+        """True while the program may still use behaviour that the saved cluster record has ended.
 
-        That is so during a switch, and until operations of the previous behaviour have ended.
+        That is so during a switch of versions, and until the operations that began before it have
+        ended.
         """
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
@@ -196,7 +197,7 @@ class Following(Knowledge):
         return self.disk.save(state)  # mutant: R11
 
     def _acknowledge(self, record: ClusterRecord) -> Effect:
-        """Tell the master that this member knows of the raise that a record announces (R19)."""
+        """Tell the master that this member knows that the acting version is about to rise (R19)."""
         floor = (record.epoch, record.floor_revision)
         return SendToMaster(FloorAcknowledged(self.config.id, self.incarnation, *floor))
 
@@ -333,7 +334,10 @@ class Following(Knowledge):
         return self.request_next(now)
 
     def contracted_early(self, now: float, revision: str) -> list[Effect]:
-        """Report a schema change that has removed what the acting version needs; "" ends that."""
+        """Report that a database schema change has removed something the acting version needs.
+
+        `revision` names that change. With "", the report is withdrawn.
+        """
         failure = SwitchFailure(SwitchObstacle.EARLY_CONTRACTION, revision)
         self.contracted = failure.text if revision else ""
         return self.request_next(now)

@@ -158,8 +158,9 @@ class Knowledge:
     def is_program_kept(self) -> bool:
         """True while the program may keep running during the upgrade of its node (R42).
 
-        It must still behave as the acting version. No raise begins while a member is away, but one
-        may have begun before. A task, such as a reboot, needs the program to have ended.
+        The program must still behave as the acting version. That version does not begin to rise
+        while a member is out of service, but may have begun before. A task, such as a reboot, needs
+        the program to have ended.
         """
         progress, known = self.disk.newest.turn_progress, self.persisted_state.record
         is_told = self.switch.switching is None and not self.switch.failures

@@ -152,7 +152,11 @@ class Registration:
         return is_new
 
     def attached(self, member: Member, view: View) -> bool:
-        """Note that the store got the node's saved state; return False if it had lost nothing."""
+        """Note that the store got the state from this node's disk, to make up for lost writes.
+
+        The result is True if that has registered the node, and False if the store was already
+        trusted again and needed nothing.
+        """
         self.attached_in = self.confirmed = view.verification
         if view.verified:
             self.confirmed = -1  # the next report or admission confirms the registration
@@ -311,7 +315,7 @@ def _init(config: NodeConfig, rng: Rng) -> Init:
 
 
 def record_mark(view: View) -> RecordMark:
-    """Return a value that changes whenever the cluster record or its server process does."""
+    """Return a value that changes whenever the cluster record or the store's process changes."""
     if view.record is None:
         return NO_MARK
     return (view.record.generation, *view.record.order, view.identity)  # mutant: R25s

@@ -61,9 +61,11 @@ def acknowledged_revision(
 ) -> int:
     """Return the revision of the cluster record that this node should acknowledge.
 
-    The master waits for acknowledgements of four changes: a higher admission floor (R19), a higher
-    protocol level (R36), a repartition (R39), and the withdrawal of a probation, whose operations
-    must have ended, too (R37). The node acknowledges the newest of them once it is on disk.
+    The master waits until all members know of four kinds of changes: a coming rise of the acting
+    version (R19), a newer protocol between nodes (R36), a new number of data partitions (R39), and
+    the withdrawal of a version that was on trial (R37). The node acknowledges the newest of them
+    once it is on disk. A withdrawal counts only once the operations of that version have ended,
+    that is, without `draining`.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
@@ -81,8 +83,9 @@ def reported_health(
 ) -> Health | None:
     """Return the program's health as the node reports it to the store.
 
-    Masters below protocol level 4 ignore the bake time. To hold them back, a healthy program with a
-    newer release is reported as not ready (R50).
+    A node can ask for a bake time, for which a release must run before the acting version rises.
+    Masters below protocol level 4 ignore that. To make them wait, a healthy program with a newer
+    release is reported as not ready (R50).
     """
     if not config.bake_ms or record is None or record.level >= levels.BAKE_TIME:
         return health

@@ -42,7 +42,7 @@ def last_behaviour(membership: Membership) -> Behaviour | None:
     """Return the versions by which gates answer while the node does not operate.
 
     These are the last versions that the program was told, or None if there were none. An open gate
-    closes only if the node has learned of a downgrade or a withdrawn probation.
+    closes only if the node has learned of a downgrade, or that a version on trial was taken back.
     """
     last, record = membership.switch.last, membership.newest_record
     if last is None or record is None or record.acting is None:

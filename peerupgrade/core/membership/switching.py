@@ -113,7 +113,10 @@ class OperatingState:
         return [Drain(Behaviour(self.version, provisional), self.attempt)]
 
     def end_drain(self, attempt: int) -> bool:
-        """Note that older operations have ended; return False if that is of an earlier switch."""
+        """Note that the operations that began under the previous version have ended.
+
+        The result is False, and nothing changes, if `attempt` is not the latest switch of versions.
+        """
         if attempt != self.attempt:
             return False
         self.draining, self.running = False, ""
@@ -171,11 +174,11 @@ def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
 def may_run_unconfirmed(
     config: NodeConfig, state: PersistedState, newest: ClusterRecord | None
 ) -> bool:
-    """True if the program of a node may run before the store confirms its new start.
+    """True if the program of a restarted node may run before the store has admitted the node.
 
-    The node itself does not operate (R20). But as a member that did not leave, it has blocked every
-    raise (R19), so its program fits the cluster as well as before its restart. `newest` is the
-    newest cluster record that the node knows.
+    The node itself does not operate (R20). But it never left the cluster, so the acting version
+    cannot have risen without it (R19), and its program fits the cluster as well as before the
+    restart. `newest` is the newest cluster record that the node knows.
     """
     progress = state.turn_progress
     return (  # mutant: R20 release

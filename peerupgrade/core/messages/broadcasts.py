@@ -11,7 +11,7 @@ from peerupgrade.core.model.record import ClusterRecord
 
 
 class RecordChanged(Struct, frozen=True):
-    """A new cluster record was committed."""
+    """The broadcast that the cluster's state in the store, its record, has changed."""
 
     record: ClusterRecord
 
@@ -25,9 +25,9 @@ class MemberChanged(Struct, frozen=True):
 
 
 class FloorAcknowledged(Struct, frozen=True):
-    """A member tells the master directly that it knows of the coming raise.
+    """A member tells the master directly that it knows that the acting version will rise.
 
-    The raise began by lifting the admission floor, the oldest release that may join.
+    The master announced that by lifting the admission floor, the oldest release that may join.
     """
 
     id: str

@@ -144,10 +144,11 @@ class WatchMembers(Struct, frozen=True):
 
 
 class RunHooks(Struct, frozen=True):
-    """Run the program's hooks that are due, in order, except those that have succeeded.
+    """Run the program's due hooks, functions such as migrations that run once for the cluster.
 
-    Runs that were started earlier are ended first. Progress is saved with the `epoch` and `token`
-    of this mastership, so that the store refuses it once another node is master.
+    They run in order, except those that have succeeded. Runs that were started earlier are ended
+    first. Progress is saved with the `epoch` and `token` of this mastership, so that the store
+    refuses it once another node is master.
     """
 
     job: Job
@@ -156,7 +157,7 @@ class RunHooks(Struct, frozen=True):
 
 
 class StopHooks(Struct, frozen=True):
-    """Interrupt the program's running hooks, which this node should no longer run.
+    """Interrupt the program's hooks, such as migrations, which this node should no longer run.
 
     No result is reported.
     """

@@ -115,7 +115,7 @@ class ContractedEarly(Struct, frozen=True):
 
 
 class HooksDone(Struct, frozen=True):
-    """All of the program's due hooks have succeeded, and the store has recorded that."""
+    """All due hooks, such as migrations, have succeeded, and the store has recorded that."""
 
     job: Job
     epoch: int

@@ -34,9 +34,10 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
 
 
 def with_acknowledgements(snapshot: Snapshot, messages: Sequence[FloorAcknowledged]) -> Snapshot:
-    """Return the snapshot with the members' direct acknowledgements of the current raise.
+    """Return the snapshot with members' acknowledgements that the acting version will rise.
 
-    Acknowledgements of another raise, or from an earlier start of a member, are ignored.
+    Members send these directly to the master. Those for another rise, or from an earlier start of a
+    member, are ignored.
     """
     record = snapshot.record
     if record is None or not record.is_raising or not messages:

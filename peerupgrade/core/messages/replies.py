@@ -75,7 +75,7 @@ class Done(Struct, frozen=True):
 
 
 class Claimed(Struct, frozen=True):
-    """The store has accepted a new master, and has assigned this epoch to it."""
+    """The store has accepted a new master; the epoch is a number that grows with each master."""
 
     epoch: int
     view: View
@@ -162,7 +162,10 @@ class Mismatch(Struct, frozen=True):
 
 
 class MemberRead(Struct, frozen=True):
-    """The reply to `ReadMember`. The incarnation is 0 if there is no such member."""
+    """The reply to `ReadMember`, with the number of the member's registration.
+
+    That number, the incarnation, is 0 if there is no such member.
+    """
 
     incarnation: int
     members_revision: int
@@ -219,9 +222,9 @@ class Scanned(Struct, frozen=True):
 
 
 class Imported(Struct, frozen=True):
-    """A new partition has received copies of documents from an earlier layout.
+    """A new partition of the shared data has received copies of documents from the old ones.
 
-    It now knows all keys of the request. `durable` says whether its replicas do, too.
+    It now knows all keys of the request. `durable` says whether its replicas know them as well.
     """
 
     durable: bool = True

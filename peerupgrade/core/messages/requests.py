@@ -148,7 +148,9 @@ class Exclude(Struct, frozen=True):
 
 
 class SetHold(Struct, frozen=True):
-    """Hold the acting version, or pause the conversion. Everyone sees `by` and `reason`.
+    """Keep the acting version from rising, or pause the conversion of shared data.
+
+    All operators can see who did so (`by`) and why (`reason`).
 
     Attributes:
         kind: "hold" holds the acting version, "pause" pauses the conversion of shared data.
@@ -161,7 +163,10 @@ class SetHold(Struct, frozen=True):
 
 
 class ReleaseHold(Struct, frozen=True):
-    """End a hold of the acting version, or with `kind` "pause" a pause of the conversion."""
+    """End an operator's hold, which keeps the acting version from rising.
+
+    With `kind` "pause", it ends a pause of the conversion of shared data instead.
+    """
 
     by: str
     reason: str = ""
@@ -195,7 +200,10 @@ class SetDowngrade(Struct, frozen=True):
 
 
 class SetFreezes(Struct, frozen=True):
-    """Replace all freezes, if the cluster record still has this `revision`."""
+    """Replace the list of freezes, the periods in which nothing is upgraded.
+
+    The store does so only if the cluster record still has this `revision`.
+    """
 
     revision: int
     freezes: tuple[Freeze, ...]
@@ -205,7 +213,10 @@ class SetFreezes(Struct, frozen=True):
 
 
 class SetBake(Struct, frozen=True):
-    """End the bake time early, if the cluster record still has this `revision`."""
+    """End the bake time early, for which a release must run before the acting version rises.
+
+    The store does so only if the cluster record still has this `revision`.
+    """
 
     revision: int
     bake: Bake
@@ -215,7 +226,10 @@ class SetBake(Struct, frozen=True):
 
 
 class SetRepartition(Struct, frozen=True):
-    """Announce another number of partitions, if the record still has this `revision`."""
+    """Announce that the shared data will be split into another number of partitions.
+
+    The store does so only if the cluster record still has this `revision`.
+    """
 
     revision: int
     repartition: Repartition
@@ -277,9 +291,10 @@ class ReturnSlot(Struct, frozen=True):
 
 
 class Claim(Struct, frozen=True):
-    """Become master: ask the store for the next epoch, which serves as a fencing token.
+    """Become master: ask the store for the next epoch, a number that grows with each master.
 
-    The node must hold the lock in the store with `token`.
+    The store refuses writes with an older epoch, so it serves as a fencing token. The node must
+    hold the lock in the store with `token`.
     """
 
     id: str
@@ -310,7 +325,7 @@ class Commit(Struct, frozen=True):
 
 
 class SaveHook(Struct, frozen=True):
-    """Save the progress of one of the application's hooks.
+    """Save the progress of a hook, a function such as a migration that runs once per cluster.
 
     Attributes:
         checkpoint: Where the hook continues, as JSON that only the hook understands.
@@ -336,8 +351,9 @@ class SaveHook(Struct, frozen=True):
 class Attach(Struct, frozen=True):
     """Send the state on a node's disk to a store that may have lost writes.
 
-    A node that operates keeps its incarnation; a node that has just started gets a new one. A node
-    without persisted state attaches on standby, so that there is a candidate for master.
+    A node that operates keeps the number of its registration, its incarnation. A node that has just
+    started gets a new one. A node without saved state is registered on standby, where it does not
+    serve, so that there is a candidate for master.
     """
 
     member: Member
@@ -347,7 +363,7 @@ class Attach(Struct, frozen=True):
 
 
 class Fence(Struct, frozen=True):
-    """Give a partition the current cluster record, so that it refuses outdated writers.
+    """Give a server of shared data the current cluster record, so it refuses outdated writers.
 
     A partition may be on another server, and cannot read the record or the members itself (R38).
 

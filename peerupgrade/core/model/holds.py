@@ -1,4 +1,4 @@
-"""Holds, pauses and freezes that operators set."""
+"""Operators' orders that stop upgrades: until released (holds, pauses) or by date (freezes)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class Hold(Struct, frozen=True):
-    """Who has held the acting version or paused some work, why, and for how long."""
+    """Who has kept the acting version from rising or paused some work, why, and for how long."""
 
     by: str
     reason: str

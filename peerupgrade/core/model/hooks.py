@@ -13,7 +13,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class HookPhase(StrEnum):
-    """When a hook runs: before the acting version rises, or afterwards as a migration."""
+    """When a run-once function ("hook") runs: before the acting version rises, or after it."""
 
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
     MIGRATION = "migration"  # after all members have settled, before the data version rises
@@ -32,7 +32,7 @@ REVERSIBLE = "reversible"
 
 
 class HookState(Struct, frozen=True):
-    """Progress of one hook of the application.
+    """The progress of a hook, a function such as a migration that runs once for the cluster.
 
     Attributes:
         phase, version: When and for which version the hook runs.
@@ -62,11 +62,12 @@ class HookState(Struct, frozen=True):
 
     @property
     def forbids_downgrade(self) -> bool:
-        """True if the cluster may not return to a version below that of the hook.
+        """True if this run-once function ("hook") forbids a return to a version below its own.
 
         Every hook of a program forbids that. The commands of agents run for every version, so the
-        same rule would forbid all downgrades. A command that runs before a raise must be compatible
-        with the older version anyway, and a migration command reports whether it is reversible.
+        same rule would forbid all downgrades. A command that runs before the acting version rises
+        must be compatible with the older version anyway, and a migration command reports whether it
+        is reversible.
         """
         if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
             return True
@@ -74,15 +75,16 @@ class HookState(Struct, frozen=True):
 
 
 def command_hook_name(phase: HookPhase, downgrades: int) -> str:
-    """Return the hook name under which an agent's command is recorded in the store.
+    """Return the name under which the store records an agent's once-per-upgrade command.
 
-    The name contains the number of downgrades, so that the command runs again after each.
+    The name contains the number of downgrades so far, so that the command runs again after each
+    downgrade.
     """
     return f"{phase.command} #{downgrades + 1}"
 
 
 class Job(Struct, frozen=True):
-    """The hooks of one phase that must run when the acting version rises.
+    """The run-once functions ("hooks") due either before or after the acting version rises.
 
     These are the hooks of all versions newer than `above`, up to and including `upto`.
     """
@@ -92,5 +94,5 @@ class Job(Struct, frozen=True):
     upto: Version
 
     def covers(self, phase: str, version: Version) -> bool:
-        """True if the hooks of this phase and version are among those that must run."""
+        """True if this job includes the run-once functions ("hooks") of this phase and version."""
         return phase == self.phase and self.above < version <= self.upto

@@ -46,5 +46,5 @@ BAKE_TIME = Level(4)
 
 
 def level_with(partitions: int) -> int:
-    """Return the lowest protocol level that supports this number of partitions."""
+    """Return the lowest level of the nodes' protocol that supports so many data partitions."""
     return int(PARTITIONS) if partitions > 1 else LOWEST_LEVEL

@@ -1,4 +1,4 @@
-"""Members as the store knows them: state, health, slots and exclusions."""
+"""Members as the store knows them: state, health, permissions to go down, and exclusions."""
 
 from __future__ import annotations
 
@@ -130,12 +130,15 @@ _ROLLOUT = "rollout "
 
 
 def slot_owner(rollout_id: str) -> str:
-    """Return the owner name under which a rollout gets slots to take members down."""
+    """Return the owner name under which a rollout gets permissions to take members down."""
     return _ROLLOUT + rollout_id
 
 
 def rollout_of(owner: str) -> str:
-    """Return the id of the rollout behind the owner name of a slot; "" for any other owner."""
+    """Return the id of the rollout that an owner name stands for; "" for any other owner.
+
+    The name is that of the owner of a slot, the permission to take a member down.
+    """
     return owner.removeprefix(_ROLLOUT) if owner.startswith(_ROLLOUT) else ""
 
 
@@ -150,7 +153,7 @@ class Slot(Struct, frozen=True):
 
     @property
     def rollout_id(self) -> str:
-        """The id of the rollout that owns the slot; "" if an operator's tool owns it."""
+        """The id of the rollout that has this permission; "" if an operator's tool has it."""
         return rollout_of(self.by)
 
 

@@ -19,7 +19,7 @@ _SEPARATOR = " "  # no name of a collection contains a space
 
 
 class Layout(Struct, frozen=True):
-    """How the shared data is divided into partitions.
+    """How the shared data is divided into partitions, each of which can be on its own server.
 
     Attributes:
         number: Grows with each change, so that no two layouts use the same keys.

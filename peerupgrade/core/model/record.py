@@ -206,7 +206,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return self.downgrade.formats
 
     def refuses_format(self, format_: str) -> bool:
-        """True if a downgrade or a probation forbids writing documents in this format."""
+        """True if a downgrade, or a version that is only on trial, forbids writing this format."""
         allowed = self.formats_allowed
         barred = self.probation.formats if self.probation is not None else ()
         # The older release may return, and could not read such a document (R37).
@@ -214,9 +214,10 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return format_ in barred or (allowed is not None and format_ not in allowed)
 
     def freeze_at(self, now_ms: int) -> Freeze | None:
-        """Return the freeze in force at a time of the store's clock, if there is one.
+        """Return the freeze, a period without upgrades, that is in force at `now_ms`; or None.
 
-        If several overlap, it is the one that ends last.
+        The time is on the store's clock. If several freezes overlap, the one that ends last is
+        returned.
         """
         in_force = (
             freeze for freeze in self.freezes if freeze.begins_at_ms <= now_ms < freeze.ends_at_ms
@@ -225,7 +226,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def is_raising(self) -> bool:
-        """True between the start of a raise and the moment that the acting version rises.
+        """True once a higher acting version has been announced, until it takes effect.
 
         In that time the admission floor, the oldest release that may join, is above the acting
         version.
@@ -237,13 +238,16 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     def rollout_holds_raise(self) -> bool:
         """True while a rollout keeps the acting version from rising.
 
-        The admission floor, the oldest release that may join, then stays where it is, too.
+        The admission floor, the oldest release that may join, does not rise either.
         """
         return self.rollout is not None and self.rollout.holds_raise
 
     @property
     def awaits_probation(self) -> bool:
-        """True while the raise must wait for the trial period that the rollout has asked for."""
+        """True while the acting version must wait for the new version's trial period to pass.
+
+        A rollout can ask for such a period, its probation.
+        """
         if self.rollout is None or not self.rollout.strategy.probation_ms:
             return False
         return self.probation is None or not self.probation.is_over
@@ -288,11 +292,18 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def data_layout(self) -> Layout:
-        """The layout of partitions that gets writes; while writes are closed, the last such."""
+        """The division of the shared data into partitions to which writes currently go.
+
+        While writes are stopped for a change of the partitions, it is the division before the
+        change.
+        """
         return self.layout_of(self.layout - self.layout % 2, self.partitions)
 
     def layout_of(self, number: int, partitions: int) -> Layout:
-        """Return the layout of this cluster's shared data that has this number and size."""
+        """Describe a division of this cluster's shared data into `partitions` parts.
+
+        `number` identifies the division, and grows with each change.
+        """
         return Layout(number, partitions, self.generation if number else "")
 
     @property

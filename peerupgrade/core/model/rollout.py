@@ -218,7 +218,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @cached_property
     def phase(self) -> RolloutPhase:
-        """Whether the rollout is preparing, running, on probation, rolling back or aborted."""
+        """Whether the rollout is preparing, running, in a trial period, rolling back or aborted."""
         return derive_phase(
             aborted=self.aborted,
             rollback=self.rollback,
@@ -230,9 +230,9 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     def holds_raise(self) -> bool:
         """True while this rollout keeps the acting version from rising.
 
-        The admission floor, the oldest release that may join, then stays where it is, too. A
-        probation does not count, because it needs the floor to rise. `commit.lua` has the same
-        rule.
+        The admission floor, the oldest release that may join, does not rise either. A trial period
+        of the new version (probation) does not count, because it needs the floor to rise.
+        `commit.lua` has the same rule.
         """
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
@@ -298,7 +298,10 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         return self._turns.get(node_id)
 
     def preparation_of(self, node_id: str) -> Turn | None:
-        """Return the order that this member prepares the release, if it is running or failed."""
+        """Return the master's order for this member to get the release ready, as by a download.
+
+        The result is None unless that prepare step is in progress or has failed.
+        """
         return self._preparations.get(node_id)
 
     @cached_property

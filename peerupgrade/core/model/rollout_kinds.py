@@ -45,7 +45,7 @@ class RolloutKind(StrEnum):
 
     @property
     def obeys_freezes(self) -> bool:
-        """True if this kind of rollout waits during a freeze.
+        """True if this kind of rollout waits during a freeze, a period set to have no upgrades.
 
         A downgrade does not, because the way back from a bad release must always be open.
         """

@@ -164,7 +164,10 @@ class Strategy:
 
     @property
     def delays_raise(self) -> bool:
-        """True if the strategy has a bake time or a trial period before the version rises."""
+        """True if the acting version must wait some time after the last node has been upgraded.
+
+        That is either a bake time, or a trial period of the new behaviour (probation).
+        """
         return self.bake_ms > 0 or self.probation_ms > 0
 
     def budget_for(self, members: int) -> int:

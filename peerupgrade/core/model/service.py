@@ -66,7 +66,8 @@ def program_service(member: Member) -> Service:
 def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
     """True unless the member has confirmed that it operates at the acting version.
 
-    The store counts these members itself when it grants a slot; see `is_down` in `_prelude.lua`.
+    The store itself counts such members as down when it permits taking another one down; see
+    `is_down` in `_prelude.lua`.
     """
     return not service_of(record, member).is_confirmed
 
@@ -90,7 +91,7 @@ def may_be_unhealthy(member: Member) -> bool:
 def holds_acting_version(member: Member) -> bool:
     """True if the member's program keeps the acting version from rising (R33).
 
-    That is so if its health is required for a raise, and it is not known to be healthy.
+    That is so if the program is configured to have to be healthy first, and is not known to be.
     """
     return member.health is not None and member.health.required and may_be_unhealthy(member)
 

@@ -93,7 +93,7 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @property
     def missing_partitions(self) -> tuple[int, ...]:
-        """The numbers of the partitions that could not be read for this snapshot."""
+        """The numbers of the partitions of shared data that could not be read for this snapshot."""
         return tuple(number for number, identity in enumerate(self.partitions) if not identity)
 
 

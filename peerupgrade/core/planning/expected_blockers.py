@@ -56,8 +56,8 @@ def intermediate_version(
 ) -> IntermediateVersion | None:
     """Return the version that the cluster must reach before the planned one; or None.
 
-    It is None if the planned release supports the acting version, even if the data version is still
-    too low.
+    `lowest` is the oldest version that the planned release supports. The result is None if that
+    includes the acting version, even if shared data may still have formats that are too old.
     """
     if not has_formed(record) or lowest <= record.acting:
         return None

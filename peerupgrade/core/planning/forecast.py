@@ -32,7 +32,7 @@ from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
 class After(StrEnum):
-    """What a batch of a rollout waits for before it begins, besides soak times and windows."""
+    """What a batch waits for: room to take more nodes down, all earlier nodes, or an operator."""
 
     PLACE = "place"  # until one member of the previous batch is back
     ALL = "all"  # until all previous members are back
@@ -55,7 +55,7 @@ class Batch(Struct, frozen=True):
 
 
 class Forecast(Struct, frozen=True):
-    """The predicted batches of a rollout, and its end including bake time and probation."""
+    """The predicted batches of a rollout, and its end, including the waits after the last one."""
 
     batches: tuple[Batch, ...]
     ends_at_ms: int
@@ -135,7 +135,11 @@ class _Queue:
         return bool(self._all)
 
     def take(self, count: int) -> tuple[tuple[str, ...], After]:
-        """Remove the next batch of members; return their names, and what the next waits for."""
+        """Remove the next batch of up to `count` members from the queue.
+
+        The result has their names, and says whether the following batch can begin as soon as there
+        is room in the budget, or must wait for all earlier node upgrades.
+        """
         waiting = self._zones[batch_zone(self._rollout, next(iter(self._all.values())))]
         first = waiting.popleft()
         others = len([*islice(companions(self._record, first, waiting), count)])

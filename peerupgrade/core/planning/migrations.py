@@ -1,4 +1,4 @@
-"""Hooks and conversions that a planned upgrade would run."""
+"""The run-once functions ("hooks") and data conversions that a planned upgrade would run."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _LAG_MS = 1000  # how far the master's estimate of the store's clock may be behi
 
 
 class PlannedHooks(Struct, frozen=True):
-    """The hooks of one phase and version that an upgrade would run, and who has them."""
+    """The hooks of one phase and version that an upgrade would run, and who has them.
+
+    Hooks are functions that run once for the cluster, before or after the acting version rises.
+    """
 
     phase: HookPhase
     version: Version
@@ -46,7 +49,10 @@ class PlannedConversion(Struct, frozen=True):
 
 
 def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
-    """Return the hooks that an upgrade to `version` would run, as far as members have them."""
+    """Return the hooks, such as migrations, that an upgrade to `version` would run once.
+
+    Only those are known that some member already has.
+    """
     if not is_formed(snapshot):
         return ()
     record = snapshot.record

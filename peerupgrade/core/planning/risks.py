@@ -13,7 +13,7 @@ from peerupgrade.core.model.versions import Version
 def monitoring_warnings(
     members: Iterable[Member], strategy: Strategy, version: Version | None
 ) -> tuple[str, ...]:
-    """Warn about safeguards that a rollout lacks: health checks, soak time and bake time.
+    """Warn if a rollout lacks health checks, or waiting times after each node and the last.
 
     `members` are those to upgrade. `version` is None if the acting version will not rise
     afterwards, as with a task.

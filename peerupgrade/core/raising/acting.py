@@ -74,7 +74,7 @@ from peerupgrade.wording.described import Described
 
 
 class DecisionKind(Described):
-    """The kind of a decision that the master commits, as the history shows it."""
+    """The kind of a decision that the master writes to the store, as the history shows it."""
 
     VERIFIED = "verified", "The store was compared with what the members have persisted."
     FORMED = "formed", "The cluster has chosen its first acting version."
@@ -337,7 +337,7 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
 def _continue_raise(
     snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Take the next step of a raise that has begun, or give it up if it is no longer possible."""
+    """Return the next decision in raising the acting version, or give up if it is impossible."""
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
     if lowest is None or lowest < target or is_held:
@@ -364,9 +364,9 @@ def _continue_raise(
 
 
 def _withdraw_floor(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
-    """Give up a raise, so that older releases may join again.
+    """Give up raising the acting version, so that older releases may join again.
 
-    If a probation is running, every node must end its provisional behaviour first (R37).
+    If the new behaviour is already on for a trial, every node must turn it off first (R37).
     """
     if record.probation is not None:
         return Decision(

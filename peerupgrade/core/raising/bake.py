@@ -52,6 +52,8 @@ _bake_ms = attrgetter("bake_ms")
 def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | None:
     """Return the bake time that the cluster record should have now; None if there is none.
 
+    A bake time is how long all members must run a release before the acting version rises.
+
     `now_ms` is the time on the store's clock, and `since_ms` is when this master first read the
     store.
     """
@@ -72,15 +74,16 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | Non
 
 
 def bake_passes_at_ms(bake: Bake, since_ms: int) -> int:
-    """Return when a bake time may end, for a master that first read the store at `since_ms`.
+    """Return when the wait before a higher acting version, the bake time, may end.
 
-    A new master waits a few seconds, because an older release may be about to join.
+    `since_ms` is when this master first read the store. A new master waits a few seconds, because
+    an older release may be about to join.
     """
     return max(bake.ends_at_ms, since_ms + min(_GRACE_MS, bake.ends_at_ms - bake.began_at_ms))
 
 
 def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
-    """Yield a blocker while a raise must wait for the members to run the release longer."""
+    """Yield a blocker while members must run the release longer before the version rises."""
     record, target = snapshot.record, _baked_version(snapshot)
     if record is None or target is None or record.is_raising:
         return
@@ -121,6 +124,8 @@ class EndBake(Struct, frozen=True):
 
 def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
     """Return the request to the store that ends the bake time.
+
+    The bake time is how long all members must run a release before the acting version rises.
 
     Raises:
         RefusedError: No bake time is running.

@@ -87,12 +87,12 @@ def raise_blockers(
 
 @once_for_each
 def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List the members that delay a raise, or have not confirmed the last one, by name."""
+    """List the members that delay the next acting version or have not confirmed the current."""
     return groups.by_name(snapshot, blocking_names(snapshot))
 
 
 def blocking_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members that delay a raise, or have not confirmed the last one."""
+    """Name the members that delay the next acting version or have not confirmed the current."""
     if not is_formed(snapshot):
         return frozenset()
     record = groups.record_without_turns(snapshot)
@@ -112,7 +112,7 @@ def _is_blocking(record: FormedRecord, target: Version | None, member: Member) -
 def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
     """Return the candidate for the next acting version; None if there are no members.
 
-    A raise is due only if the result is above the acting version.
+    The acting version is due to rise only if the result is above it.
     """
     if record.is_raising:
         return record.floor
@@ -131,10 +131,11 @@ def is_switch_refused(snapshot: Snapshot) -> bool:
 
 
 def _refuses_downgrade(snapshot: Snapshot, record: ClusterRecord, member: Member) -> bool:
-    """True if the member need not confirm a downgrade before the cluster returns from it.
+    """True if the member's program failed to switch in a downgrade that can still be undone.
 
-    Until all have confirmed, every serving member supports both versions (R13). So the cluster may
-    rise to exactly the version that it came from.
+    The cluster then does not wait for this member's confirmation. Until all have confirmed, every
+    serving member supports both versions (R13). So the acting version may return to exactly the
+    version that it came from.
     """
     came_from = record.downgraded_from
     if came_from is None or record.level < _RETURNS_LEVEL or not must_confirm(record, member):
@@ -147,9 +148,10 @@ def _has_failed_to_switch(member: Member) -> bool:
 
 
 def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
-    """True if members have yet to confirm the acting version, or a raise is expected soon.
+    """True if members have yet to confirm the acting version, or it is expected to rise soon.
 
-    A raise is expected if all have a newer release, and no hold, freeze or rollout delays it.
+    It is expected to rise if all members have a newer release, and neither an operator's hold, a
+    period without upgrades (freeze) nor a rollout delays that.
     """
     record = snapshot.record
     if record is None or record.acting is None:
@@ -175,7 +177,10 @@ def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
 def _raise_blockers(
     snapshot: Snapshot, now_ms: int, candidates: Collection[Member]
 ) -> Iterator[Blocker]:
-    """Yield what blocks a raise. `candidates` must include every member that may block it."""
+    """Yield what keeps the acting version from rising.
+
+    `candidates` must include every member that may be a cause.
+    """
     if not is_formed(snapshot):
         yield from forming_blockers(snapshot, now_ms)
         return
@@ -198,9 +203,10 @@ def _raise_blockers(
 
 
 def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
-    """Yield the hold, the freeze and the rollout that keep the acting version from rising.
+    """Yield a blocker for each order that keeps the acting version from rising.
 
-    For any of these, the master also gives up a raise that has already begun.
+    That is an operator's hold, a period without upgrades (freeze), or a rollout. For any of these,
+    the master also gives up a raise that has already begun.
     """
     if record.hold is not None and not hold_ended(record, now_ms):
         yield cluster.hold(record)
@@ -215,9 +221,9 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
 def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
     """Yield a blocker for each serving node whose upgrade has not ended yet (R46).
 
-    Its checks begin only afterwards, and after a raise it would be too late to roll it back.
-
-    A member on standby is left out, because its release may be waiting for this very raise.
+    The node's checks, such as error rates, begin only after its upgrade. Once the acting version
+    has risen, it would be too late to roll the node back. A member on standby is left out, because
+    its release may need the higher acting version in order to serve.
     """
     rollout = record.rollout
     if rollout is None or rollout.kind.keeps_versions:
@@ -247,7 +253,7 @@ def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -
 
 
 def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
-    """True if a raise waits for this member to acknowledge that it has begun (R19)."""
+    """True if this member has yet to acknowledge that the acting version will rise (R19)."""
     return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
@@ -321,7 +327,9 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
 def conversion_blockers(
     snapshot: Snapshot, now_ms: int, audited: AbstractSet[str] = frozenset()
 ) -> list[Blocker]:
-    """Return what keeps the data version from rising after all members have switched.
+    """Return why shared data does not count as converted yet, after all members have switched.
+
+    Until it does, the data version, the oldest version whose formats may be in use, cannot rise.
 
     Args:
         snapshot: The state, read after the raise had settled. From then on, the number of documents
@@ -367,7 +375,7 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
 
 
 def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return a blocker for each of the program's hooks that is due and has not succeeded."""
+    """Return a blocker for each due hook, a run-once function, that has not succeeded yet."""
     record, begun = snapshot.record, hook_progress(snapshot, now_ms)
     if record is None or record.job is None:
         return []
@@ -382,7 +390,7 @@ def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
 
 
 def hold_ended(record: ClusterRecord, now_ms: int) -> bool:
-    """True if an operator's hold of the acting version has a time limit that has passed."""
+    """True if an operator's order to keep the acting version from rising has expired."""
     return record.hold is not None and 0 < record.hold.until_ms <= now_ms
 
 
@@ -407,7 +415,7 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
 
 
 def partition_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return a blocker for each run of consecutive partitions that could not be read."""
+    """Return a blocker for each range of partitions of shared data that could not be read."""
     series: list[list[int]] = []
     for partition in snapshot.missing_partitions:
         if series and series[-1][1] == partition - 1:

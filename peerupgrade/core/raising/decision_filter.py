@@ -53,11 +53,11 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
 def answering_members(
     snapshot: Snapshot, acknowledged: Iterable[FloorAcknowledged]
 ) -> frozenset[str] | None:
-    """Return the members that must answer a commit that began or made a raise.
+    """Return the members that must confirm the master's announcement or change of a version.
 
     This is a cheap form of `awaited_members`, which looks for no other blockers. `snapshot` has the
-    new record, and `acknowledged` is what has arrived before the reply to its commit. None means
-    that any change may lead to a decision.
+    cluster record that the master has just written, and `acknowledged` has the acknowledgements
+    that arrived before the store's reply. None means that any change may lead to a decision.
     """
     record = snapshot.record
     if not has_formed(record) or record.rollout or record.repartition:

@@ -121,7 +121,7 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
 
 
 def _is_requested_by_rollout(record: ClusterRecord) -> bool:
-    """True if the requested downgrade comes from a rollout that is in its preparing phase."""
+    """True if a rollout has asked for the downgrade, after members got the release ready."""
     is_preparing = record.rollout is not None and record.rollout.phase is RolloutPhase.PREPARING
     return is_preparing and record.downgrade is not None
 
@@ -166,7 +166,7 @@ def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[O
 
 
 def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
-    """Yield the hooks that forbid a downgrade, because they have run or may run soon."""
+    """Yield an obstacle to a downgrade for hooks, such as migrations, that ran or soon may."""
     hooks = {
         (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
     }
@@ -253,10 +253,11 @@ def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) 
 
 
 def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterRecord:
-    """Return the cluster record with the acting version lowered to `target`, and held there.
+    """Return the cluster record with the acting version lowered to `target`, and kept there.
 
-    Without a hold, the master would raise the version again at once. A rollout of the older version
-    holds it by itself. Then no hold is set, so that the next upgrade is not held back.
+    The newer software is still installed, so the master would raise the version again at once. A
+    hold, an order that it must not rise, prevents that. If a rollout of the older version follows,
+    the rollout has the same effect. Then no hold is set, so that the next upgrade is not delayed.
     """
     requested = record.downgrade
     assert requested is not None

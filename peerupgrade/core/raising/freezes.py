@@ -1,4 +1,4 @@
-"""Operator commands for freezes."""
+"""Operator commands for freezes, the periods in which nothing is upgraded."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ ChangeFreezes: TypeAlias = AddFreeze | RemoveFreeze
 
 
 def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
-    """Return the request to the store that adds or removes a freeze.
+    """Return the request to the store that adds or removes a freeze, a period without upgrades.
 
     The request also drops the freezes that are over.
 

@@ -1,4 +1,4 @@
-"""When the level of the protocol rises, and what needs a level."""
+"""When nodes move to the next level of their own protocol, and which features need a level."""
 
 from __future__ import annotations
 
@@ -33,13 +33,11 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
 
 
 def next_level(snapshot: Snapshot) -> int | None:
-    """Return the next protocol level if the cluster can rise to it now; otherwise None.
+    """Return the next level of the protocol between nodes, if it can be used now; or None.
 
-    Every member must speak that level (R36).
-
-    It rises by one at a time, and only while no upgrade is in progress. Before it rises again,
-    every member must have the previous level on disk, so the levels in use never differ by more
-    than one.
+    Every member's release of peerupgrade must speak that level (R36). The level rises by one at a
+    time, and only while no upgrade is in progress. Before it rises again, every member must have
+    the previous level on disk, so the levels in use never differ by more than one.
     """
     record = snapshot.record
     if record is None or not _is_idle(record):

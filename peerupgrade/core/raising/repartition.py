@@ -89,12 +89,12 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
 
 
 def may_close_writes(record: ClusterRecord) -> bool:
-    """True if writes may be stopped for a repartition: no raise or downgrade is in progress."""
+    """True if writes may be stopped to redistribute shared data: no version change is running."""
     return record.is_settled and not record.is_raising and record.downgrade is None
 
 
 def close_writes(record: ClusterRecord) -> ClusterRecord:
-    """Return the cluster record that stops all writes of shared data for a repartition."""
+    """Return the cluster record that stops all writes, before shared data is redistributed."""
     return replace(record, layout=record.layout + 1)
 
 

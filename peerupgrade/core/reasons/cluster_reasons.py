@@ -12,7 +12,10 @@ from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
 @reason("`peerupgrade release`", Trait.EXPECTED)
 def hold(record: ClusterRecord) -> Blocker:
-    """An operator holds the acting version."""
+    """An operator holds the acting version.
+
+    The acting version does not rise until the hold is released or expires.
+    """
     held = record.hold
     assert held is not None
     return Blocker(
@@ -38,7 +41,10 @@ def frozen(freeze: Freeze) -> Blocker:
 
 @reason("Wait, or `peerupgrade bake end`.", Trait.IN_PROGRESS)
 def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms: int) -> Blocker:
-    """All members must have the next version for `bake_s` first (R50)."""
+    """All members must have the next version for `bake_s` first (R50).
+
+    The acting version rises only after that waiting time, so that a rollback stays possible.
+    """
     if bake is None:
         since_ms = record.upgrade.started_at_ms if record.upgrade is not None else 0
         evidence = f"the bake time of {version} begins when all members serve and are healthy"

@@ -1,4 +1,4 @@
-"""Reasons about shared data and about hooks of the application."""
+"""Reasons about shared data, and about the program's run-once functions ("hooks")."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ def converting(record: ClusterRecord, subject: str, evidence: str, remedy: str) 
 
 
 def data_version_pending(record: ClusterRecord) -> Blocker:
-    """Return the blocker for a data version that has yet to rise, with no other reason known."""
+    """Return the blocker for shared data that the master has yet to declare fully converted.
+
+    It does so by raising the data version. This blocker is used when no other reason is known.
+    """
     return converting(
         record,
         "",
@@ -171,7 +174,7 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
 
 
 def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
-    """Return the blocker for a hook that has begun, but has not succeeded yet.
+    """Return the blocker for a hook, such as a migration, that has begun but not succeeded.
 
     `able` names the members that can run it.
     """
@@ -202,7 +205,7 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
 def hooks_not_begun(
     phase: HookPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
-    """Return the blocker for a version whose hooks have not begun.
+    """Return the blocker for a version whose hooks, such as migrations, have not begun.
 
     `able` names the members that can run them.
     """
@@ -213,7 +216,10 @@ def hooks_not_begun(
 
 @reason("Wait, or fix its error.")
 def before_step(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
-    """A hook that must run before the raise is not finished."""
+    """A hook that must run before the raise is not finished.
+
+    A hook is a function that runs once for the cluster, here before the acting version rises.
+    """
     evidence = f"the hooks before {version} have not begun"
     return Blocker(before_step.code, str(version), since_ms, evidence, action, is_passing)
 

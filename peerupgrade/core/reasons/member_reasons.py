@@ -32,8 +32,9 @@ def older_version(
 ) -> Blocker:
     """A member still has an older release.
 
-    After a rollback that is intended, and `not_rolled_back` names the members that the rollback has
-    left out. It is also intended after a downgrade that has not reached the other members.
+    That is intended after a rollback, and `not_rolled_back` then names the members that the
+    rollback has left out. It is also intended after a downgrade that has not reached the other
+    members.
     """
     action = f"install {highest} on {member.id}"
     if not_rolled_back:
@@ -117,13 +118,17 @@ def away(member: Member, acting: Version | None = None) -> Blocker:
     Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
 def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
-    """A member has not acknowledged the new admission floor (R19)."""
+    """A member has not acknowledged the new admission floor (R19).
+
+    The floor is the oldest release that may join. All members must know that it was lifted before
+    the acting version rises.
+    """
     predicate = f"has not acknowledged that {record.floor} is next"
     return _missing(unresponsive.code, member.id, record.floor_at_ms, predicate)
 
 
 def not_informed(change: Repartition, member: Member) -> Blocker:
-    """Return the blocker for a member that has not acknowledged a repartition (R39)."""
+    """Return the blocker for a member yet to acknowledge a new number of data partitions."""
     predicate = f"has not acknowledged that the shared data gets {change.to} partitions"
     return _missing(unresponsive.code, member.id, change.at_ms, predicate)
 

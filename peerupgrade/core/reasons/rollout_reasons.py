@@ -117,7 +117,7 @@ def raise_held(record: ClusterRecord) -> Blocker:
 
 
 def not_judged(turn: Turn) -> Blocker:
-    """Return the blocker for a node whose upgrade must end and be checked before a raise (R46)."""
+    """Return the blocker for a node whose upgrade must end before the acting version rises."""
     evidence = f"{turn.node} has not completed its upgrade, so it has not been judged yet"
     return Blocker(baking.code, "", turn.at_ms, evidence, "wait")
 
@@ -169,7 +169,8 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
 def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     """Nodes prepare the version while they serve.
 
-    `left` is the number of nodes that still have to prepare.
+    To prepare is to get the release ready, for example by downloading it. `left` is the number of
+    nodes that still have to do so.
     """
     return Blocker(
         preparing.code,
@@ -183,7 +184,10 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
 
 @reason("Wait; if it lasts, check the other nodes.", Trait.IN_PROGRESS)
 def handover(master: str, since_ms: int, *, is_overdue: bool) -> Blocker:
-    """The master is next, and no other node has taken over yet."""
+    """The master is next, and no other node has taken over yet.
+
+    The master is the next node to be upgraded, and must pass its role on first.
+    """
     check = (
         "check that another node runs, and can use the store and the lock servers:"
         " run peerupgrade doctor there"
@@ -551,6 +555,8 @@ def budget_spent(
     member: Member, budget: int, down: Sequence[str], slots: Sequence[str], since_ms: int
 ) -> Blocker:
     """Other nodes are down or have the slots.
+
+    A slot is the permission to take a node down, and the rollout's budget allows no further one.
 
     Args:
         member: The member that is next.

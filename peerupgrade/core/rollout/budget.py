@@ -28,7 +28,7 @@ def down_and_budget(
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
     Members that have not confirmed the acting version are not added here, because the store counts
-    them itself when it grants a slot.
+    them itself when it permits taking a member down.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -57,7 +57,10 @@ def slot_budget(
 
 
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members that the store counts as down: unconfirmed, or with a slot."""
+    """Return the members that the store counts as down.
+
+    These have not confirmed the acting version, or somebody has permission to take them down.
+    """
     return unconfirmed_members(snapshot).union(snapshot.slots)
 
 

@@ -115,7 +115,7 @@ def changes_of(strategy: Strategy) -> Changes:
 
 
 def check_has_effect(rollout: Rollout, changes: Changes) -> None:
-    """Refuse options such as a bake time for a rollout that installs no newer version."""
+    """Refuse options that delay or roll back a newer version, if the rollout installs none."""
     if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
         raise RefusedError(
             f"{rollout.title} installs nothing new, so there is nothing to bake or to roll back",

@@ -444,7 +444,7 @@ def _already_aborted(rollout: Rollout) -> RefusedError:
 def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
     """Refuse a change of options that would have no effect, because a rollback is running.
 
-    A rollback has no soak time, windows, bake time or canary.
+    A rollback ignores waiting times, maintenance windows and the pause after the first nodes.
     """
     if not rollout.phase.is_careful and not _IN_ROLLBACK & set(changes):
         raise RefusedError(

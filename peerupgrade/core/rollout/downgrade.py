@@ -72,9 +72,10 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
 
 
 def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
-    """True if members should prepare the older release before the acting version falls.
+    """True if members should get the older release ready before the acting version falls.
 
-    Some member must have a prepare step, and every possible master must know to wait for it.
+    Some member must have a prepare step, such as a download, and every possible master must know to
+    wait for that step.
     """
     return record.level >= levels.PREPARED_DOWNGRADES and any(
         member.prepares and member.id not in rollout.skipped_set

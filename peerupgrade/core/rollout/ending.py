@@ -68,7 +68,7 @@ def _after_preparing(
 
 
 def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
-    """True if a rollout's work is done, and no pause or bake time delays its end."""
+    """True if a rollout's work is done, and no pause or waiting time delays its end."""
     match rollout.kind:
         case RolloutKind.PREPARATION:
             return rollout.pause is None and not unprepared_names(snapshot)
@@ -104,10 +104,11 @@ def _begin_probation(
 def _after_probation(
     snapshot: RolloutSnapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
 ) -> Decision | None:
-    """End the rollout once the acting version has risen.
+    """Return the decision that ends a rollout after its trial period; None if it is too early.
 
-    Members that were rolled back hold the acting version until the rollout ends. If operators have
-    upgraded them by hand, the raise and the rollout would wait for each other, so that hold ends.
+    The rollout ends once the acting version has risen. But members that were rolled back keep it
+    from rising until the rollout ends. If operators have upgraded them by hand, each would wait for
+    the other, so the decision then is to stop counting these members as rolled back.
     """
     if not has_raise_ahead(snapshot):
         return _end(snapshot, rollout, now_ms) if _are_all_well(snapshot, rollout) else None

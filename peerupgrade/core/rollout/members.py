@@ -43,16 +43,13 @@ def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, 
 
 
 def _rank(member: Member, master: str, strategy: Strategy) -> _Rank:
-    """Return a member's rank: oldest version first, zone by zone, then the master.
+    """Return a member's sort key in a rollout: older versions first, by zone, the master last.
 
-    Members with the label `upgrade=last` come after all others.
-
-    With `one_zone`, each zone is finished before the next one begins, whatever its versions. So the
-    order does not depend on how long an upgrade takes. With `order_by`, the values of that label
-    count next: numbers first, then texts, then members without it.
-
-    The label takes precedence over mastership, because mastership can be handed over to an upgraded
-    member.
+    Members with the label `upgrade=last` come even after the master, because mastership can be
+    handed over to an upgraded member. With `one_zone`, each zone is finished before the next one
+    begins, whatever its versions. So the order does not depend on how long an upgrade takes. With
+    `order_by`, the values of that label count next: numbers first, then texts, then members without
+    the label.
     """
     last, first = is_last(member), member.zone if strategy.one_zone else ""
     value = member.labels.get(strategy.order_by) if strategy.order_by else ""
@@ -201,7 +198,8 @@ def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None
 def parse_id(id_: str) -> tuple[int, ...]:
     """Split the id of a rollout or node upgrade into numbers that sort by time.
 
-    These are the epoch, the revision and, if there is one, the position in that commit.
+    These are the number of the mastership (epoch), the revision of the cluster record and, if there
+    is one, the position among the node upgrades that began in that revision.
     """
     return tuple(int(part) for part in id_.split("."))
 

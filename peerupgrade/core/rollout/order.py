@@ -69,7 +69,7 @@ def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) 
 
 
 def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
-    """Yield the waiting members that may be taken down while `first` is down, budget permitting."""
+    """Yield the waiting members that may be down together with `first`, if the limit allows."""
     rollout = record.rollout
     zone = batch_zone(rollout, first)
     in_zone = (member for member in waiting if batch_zone(rollout, member) == zone)
@@ -82,13 +82,17 @@ def batch_zone(rollout: Rollout, member: Member) -> str:
 
 
 def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, bool]:
-    """Return the properties of a member that change how the rollout's budget applies to it."""
+    """Return the three facts about a member that decide how the limit on down members applies.
+
+    They are whether the member is being rolled back, whether its program is unhealthy, and whether
+    its release is older than the acting version.
+    """
     rolls_back = is_rolling_back(record.rollout, member)
     return rolls_back, is_unhealthy(member), is_below_acting(record, member)
 
 
 def _goes_alone(record: ClusterRecord, member: Member) -> bool:
-    """True for a member that is upgraded only when no other is: the master, or one set last."""
+    """True if a member must be upgraded alone: it is master, or has the label `upgrade=last`."""
     return member.id == record.master or is_last(member)
 
 

@@ -40,7 +40,10 @@ from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 
 def has_prepared(rollout: Rollout, member: Member) -> bool:
-    """True if the member has run its prepare step for this rollout, or has no such step."""
+    """True if the member has got the rollout's release ready, for example by downloading it.
+
+    It is also true for a member that has no such prepare step.
+    """
     last = member.preparation
     if not member.prepares:
         return True
@@ -52,7 +55,7 @@ def has_prepared(rollout: Rollout, member: Member) -> bool:
 
 @once_for_each
 def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
-    """Return the members that wait for their upgrade, and have not prepared the release yet."""
+    """Return the members awaiting their upgrade whose prepare step, such as a download, is due."""
     unprepared = groups.names_where(snapshot, _must_prepare, groups.record_without_turns(snapshot))
     return unprepared and unprepared & pending_names(snapshot)
 
@@ -65,7 +68,10 @@ def _must_prepare(record: RolloutRecord, member: Member) -> bool:
 
 
 def due_to_prepare(snapshot: RolloutSnapshot, unreachable: Collection[str]) -> frozenset[str]:
-    """Return the members that have yet to prepare the release, and are up and reachable."""
+    """Return the up and reachable members that have yet to run their prepare step.
+
+    That step gets the release ready, for example by downloading it, while the member serves.
+    """
     unprepared = unprepared_names(snapshot)
     if not unprepared:
         return unprepared
@@ -78,12 +84,12 @@ def _is_up(record: ClusterRecord, member: Member) -> bool:
 
 
 def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
-    """True if the member is reachable, and is up or only on standby for lack of the upgrade."""
+    """True if the member is reachable, and is up or only idle because its release is too old."""
     return _is_up(record, member) and member.id not in unreachable
 
 
 def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
-    """List the preparations that have failed and wait for an operator."""
+    """List the orders whose prepare step, such as a download, failed and needs an operator."""
     members = snapshot.members
     return [
         turn
@@ -95,7 +101,7 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 def next_preparations(
     snapshot: RolloutSnapshot, now_ms: int, unreachable: Collection[str]
 ) -> tuple[Turn, ...]:
-    """Return the orders for the members that should be preparing the release now.
+    """Return the orders for members that should now get the release ready, as by a download.
 
     Failed preparations stay in the result and count towards the limit. So a version that nobody can
     get is tried on a few members only.

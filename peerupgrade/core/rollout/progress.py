@@ -129,7 +129,7 @@ def _failure(rollout: Rollout, member: Member) -> TurnProgress | None:
 
 
 def _preparation(rollout: Rollout, member: Member) -> TurnProgress | None:
-    """Return the progress of the member's preparation, if it has begun."""
+    """Return the progress of the member's prepare step, such as a download, if it has begun."""
     turn = rollout.preparation_of(member.id)
     if turn is None:
         return member.preparation if member.prepares and has_prepared(rollout, member) else None

@@ -27,7 +27,7 @@ _CERTAINLY_DOWN = (Service.AWAY, Service.STANDBY, Service.UNHEALTHY, Service.DRA
 def with_budget_left(
     snapshot: Snapshot, request: TakeSlot, unreachable: Collection[str] = ()
 ) -> TakeSlot:
-    """Reduce the budget in a script's request for a slot by the members that are down.
+    """Return a script's request to take a node down, with its limit on down members reduced.
 
     Only members that the store does not count itself are subtracted, such as unreachable or
     unhealthy ones.

@@ -98,7 +98,8 @@ def has_slot(snapshot: Snapshot, node_id: str) -> bool:
 def slots_after(snapshot: Snapshot, request: TakeSlot | ReturnSlot, now_ms: int) -> Snapshot:
     """Return the snapshot with the slots that a successful request has taken or returned.
 
-    The master must apply this itself, because changes of slots are not broadcast.
+    A slot is the permission to take a member down. The master must apply the change itself, because
+    changes of slots are not broadcast.
     """
     slots = dict(snapshot.slots)
     for node_id in request.ids:

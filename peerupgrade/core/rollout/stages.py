@@ -25,7 +25,10 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
 
 
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
-    """Return the rollout's current stage if it has all its upgrades, and more members wait."""
+    """Return the rollout's current stage if all its node upgrades are done; otherwise None.
+
+    The result is also None if no member is left for a later stage.
+    """
     if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
     return current_stage(rollout) if pending_names(snapshot) else None

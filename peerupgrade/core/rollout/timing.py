@@ -1,4 +1,4 @@
-"""Soak time, bake time, maintenance windows and freezes."""
+"""When a rollout must wait: after each node, after the last, and outside permitted times."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ _RECOVERY_MS = 10_000
 
 
 def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int:
-    """Return the earliest time at which the start time, windows and freezes allow an upgrade.
+    """Return the earliest time at which the rollout's schedule allows taking a node down.
 
-    That is `now_ms` if nodes may be taken down now, and always for a rollback.
+    The schedule consists of its start time, its maintenance windows, and the periods in which
+    operators have frozen upgrades. The result is `now_ms` if nodes may be taken down now, and
+    always for a rollback.
     """
     if not rollout.phase.is_careful:  # mutant: turn window
         return now_ms
@@ -76,8 +78,9 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
 def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """True while a rollout must not end, because its release has not proved itself yet.
 
-    That is during the bake time, and afterwards while any program is not known to be healthy.
-    Without a bake time, only upgraded nodes count whose health holds the acting version anyway.
+    That is during the bake time, for which all nodes must run the release, and afterwards while any
+    program is not known to be healthy. Without a bake time, the rollout waits only for upgraded
+    nodes that must be healthy before the acting version may rise.
     """
     until_ms = bakes_until_ms(snapshot)
     if until_ms:

@@ -138,7 +138,7 @@ def rollout_decision(
 def _prepare(
     snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, unreachable: Collection[str]
 ) -> Decision | None:
-    """Return the decision that lets more members prepare the release, or handles a failure."""
+    """Return the decision to start more prepare steps, such as downloads, or handle a failure."""
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, unreachable)
     for turn in failed_preparations(snapshot, rollout):
