@@ -11,8 +11,9 @@ the application goes on answering requests.
 
 The peer for a gate is a feature flag of OpenFeature's provider that keeps its flags in memory.
 
-The goal for the loaded lines is not met. What remains loaded is what a node needs as a member and
-as master, and that is never loaded late: see `peerupgrade/runtime/on_demand.py`.
+The goals for the loaded lines and for the start under aiohttp are not met. What remains loaded is
+what a node needs as a member and as master, and that is never loaded late: see
+`peerupgrade/runtime/on_demand.py`.
 """
 
 from __future__ import annotations

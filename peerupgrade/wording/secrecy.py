@@ -18,27 +18,25 @@ _NAMES = (
 _VALUE = r"""(?:"[^"]*"|'[^']*'|[^\s,;&"']+)"""
 _NO_SENTENCE = r"(?![ \t]+[a-z/]+[ \t]+[a-z])"  # as in `/run/token: No such file`
 _RANDOM = r"(?=\S*[\d_~+/=]|\S{16})"  # no word of a sentence
-_PATTERNS = tuple(
-    (re.compile(pattern, re.IGNORECASE | re.DOTALL), becomes)
-    for pattern, becomes in (
-        (r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", MASK),
-        # https://user:password@host and https://token@host, unless the password is masked.
-        (r"(?<=://)(?![^\s/?#@:]*:\*{3}@)[^\s/?#]*@", f"{MASK}@"),
-        # The same for a password with a slash; http://host:80/@path has no password.
-        (r"(?<=://)(?![^\s/?#@:]*:\*{3}@)[^\s/?#@:]*:(?![0-9]+/)[^\s\"'<>@]*@", f"{MASK}@"),
-        (
-            rf"(authorization[\"']?[ \t]*[:=][ \t]*[\"']?)(?:[a-z]+[ \t]+)?{_RANDOM}[^\s\"',]+",
-            rf"\1{MASK}",
-        ),
-        (rf"\b(bearer[ \t]+){_RANDOM}[\w.~+/=-]+", rf"\1{MASK}"),
-        (
-            rf"({_NAMES}(?:[_.-]\w{{1,40}})?[\"']?[ \t]*(?:=>?|:{_NO_SENTENCE})[ \t]*){_VALUE}",
-            rf"\1{MASK}",
-        ),
-        (rf"(\bpwd[ \t]*=[ \t]*)(?!/){_VALUE}", rf"\1{MASK}"),
-        (rf"((?:^|\s)--?[\w-]{{0,40}}{_NAMES}[ \t]+){_VALUE}", rf"\1{MASK}"),
-        (r"((?:^|\s)(?:-u|--user)[ =]?)(?!\d+:\d+(?:\s|$))[^\s:]+:\S+", rf"\1{MASK}"),
-    )
+# They are compiled on first use, because most programs never log anything that looks like a secret.
+_PATTERNS = (
+    (r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", MASK),
+    # https://user:password@host and https://token@host, unless the password is masked.
+    (r"(?<=://)(?![^\s/?#@:]*:\*{3}@)[^\s/?#]*@", f"{MASK}@"),
+    # The same for a password with a slash; http://host:80/@path has no password.
+    (r"(?<=://)(?![^\s/?#@:]*:\*{3}@)[^\s/?#@:]*:(?![0-9]+/)[^\s\"'<>@]*@", f"{MASK}@"),
+    (
+        rf"(authorization[\"']?[ \t]*[:=][ \t]*[\"']?)(?:[a-z]+[ \t]+)?{_RANDOM}[^\s\"',]+",
+        rf"\1{MASK}",
+    ),
+    (rf"\b(bearer[ \t]+){_RANDOM}[\w.~+/=-]+", rf"\1{MASK}"),
+    (
+        rf"({_NAMES}(?:[_.-]\w{{1,40}})?[\"']?[ \t]*(?:=>?|:{_NO_SENTENCE})[ \t]*){_VALUE}",
+        rf"\1{MASK}",
+    ),
+    (rf"(\bpwd[ \t]*=[ \t]*)(?!/){_VALUE}", rf"\1{MASK}"),
+    (rf"((?:^|\s)--?[\w-]{{0,40}}{_NAMES}[ \t]+){_VALUE}", rf"\1{MASK}"),
+    (r"((?:^|\s)(?:-u|--user)[ =]?)(?!\d+:\d+(?:\s|$))[^\s:]+:\S+", rf"\1{MASK}"),
 )
 
 # Every text in which one of the patterns finds something also contains one of these.
@@ -62,5 +60,5 @@ def masked(text: str) -> str:
             text = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", MASK, text)
     if _HINTS.search(text):
         for pattern, becomes in _PATTERNS:
-            text = pattern.sub(becomes, text)
+            text = re.sub(pattern, becomes, text, flags=re.IGNORECASE | re.DOTALL)
     return text

@@ -275,7 +275,7 @@ async def test_the_test_kit_takes_the_same_names(node, shared, rng):
     ("given", "message"),
     [
         ({"ephemeral": True}, "no version"),
-        ({"installed": "1.0"}, "name '' cannot be used"),
+        ({"installed": "1.0"}, "the node has no name"),
         ({"ephemeral": True, "installed": "1.0", "on_stop": "stay"}, "never returns"),
         ({"name": "a", "changes": OLD, "version_scheme": "semver"}, "together with"),
         ({"name": "a", "changes": "cents"}, "changes is 'cents'"),

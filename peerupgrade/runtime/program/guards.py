@@ -38,7 +38,7 @@ class Gates(dict[str, bool]):
         return is_active
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Steady:
     """The state of a node that operates normally, cached so that requests can check it cheaply.
 
@@ -151,8 +151,10 @@ class Guards:
         """Stop tracking a request or job, and wake the tasks that wait for it to end."""
         operation.guards = None
         del self._operations[operation]
-        _current.set(operation.outer)  # `reset` would fail if another task ends the operation
-        operation.outer = None  # or tasks that start each other would keep an endless chain alive
+        # An operation that has ended may stay the current one, because it then counts as none.
+        if operation.outer is not None and operation.outer.guards is not None:
+            _current.set(operation.outer)  # `reset` would fail if another task ends the operation
+        operation.outer = None  # or operations that follow each other would form an endless chain
         if not self._waiters:
             return
         if self._loop is None or self._loop is running_loop():
