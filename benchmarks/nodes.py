@@ -34,6 +34,7 @@ from peerupgrade.runtime.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings
+from peerupgrade.wire import fields
 from peerupgrade.wire.record_changes import mark_of, read_broadcast
 
 
@@ -100,7 +101,9 @@ def ended_file(pid: int) -> Path:
 
 
 _READ: dict[tuple[str, str], Broadcast | None] = {}
-_READ_MAX = 64
+_WRITTEN: dict[int, tuple[ClusterRecord, dict[str, str]]] = {}
+_KEPT_MAX = 1000  # some nodes are hundreds of commits behind the others
+_write = fields.record_to_fields
 
 
 def _read_once(text: str, known: ClusterRecord | None) -> Broadcast | None:
@@ -111,10 +114,19 @@ def _read_once(text: str, known: ClusterRecord | None) -> Broadcast | None:
     """
     key = (text, mark_of(known) if known is not None else "")
     if key not in _READ:
-        if len(_READ) >= _READ_MAX:
+        if len(_READ) >= _KEPT_MAX:
             del _READ[next(iter(_READ))]
         _READ[key] = read_broadcast(text, known)
     return _READ[key]
+
+
+def _write_once(record: ClusterRecord) -> dict[str, str]:
+    """Encode a record once for all nodes of this process, which share it since `_read_once`."""
+    if id(record) not in _WRITTEN:
+        if len(_WRITTEN) >= _KEPT_MAX:
+            del _WRITTEN[next(iter(_WRITTEN))]
+        _WRITTEN[id(record)] = (record, _write(record))  # the record is kept, so its id stays taken
+    return _WRITTEN[id(record)][1]
 
 
 STEPS = ("drain", "install", "verify", "undrain")
@@ -178,6 +190,7 @@ class Worker(NodeWorker):
 
     async def install_by_rollouts(self, commands: bool, install_s: float = 0.0) -> int:
         """Let rollouts upgrade the nodes that are made later; see `_installing`."""
+        fields.record_to_fields = _write_once
         self._make_node = partial(_installing, commands=commands, install_s=install_s)
         return 0
 

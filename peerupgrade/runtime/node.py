@@ -1013,6 +1013,8 @@ class Node(OldNode):
         Return None unless the node operates normally, so that gates take the slow path.
         """
         membership = started.core.membership
+        if not membership.config.has_own_program:  # an agent has no gates, and many inputs
+            return None
         # During the startup, gates take the slow path, which counts how often they are asked.
         is_starting = self._startup is not None and not self._startup.is_over
         if membership.operating is None or is_starting or started.conditions.is_stopping:

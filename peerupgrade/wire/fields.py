@@ -179,19 +179,17 @@ def _to_fields(value: object) -> _Fields:
 
 
 def _to_field(item: object) -> str | dict[str, str]:
-    match item:
-        case None | False:
-            return ""
-        case True:
-            return "1"
-        case str():
-            return _clean(item)
-        case int():
-            return str(item)
-        case ClusterRecord() | Member():
-            return _flat(item)
-        case _:
-            return msgspec.json.encode(item).decode()
+    if item is None or item is False:
+        return ""
+    if isinstance(item, str):
+        return _clean(item)
+    if isinstance(item, int):
+        return str(int(item))  # True becomes "1"
+    if isinstance(item, ClusterRecord):
+        return record_to_fields(item)
+    if isinstance(item, Member):
+        return member_to_fields(item)
+    return msgspec.json.encode(item).decode()
 
 
 def _clean(text: str) -> str:

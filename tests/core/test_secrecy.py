@@ -1,5 +1,7 @@
 """Secrets are masked in output, and the rest stays readable."""
 
+import re
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -70,7 +72,11 @@ def test_other_text_stays_readable(text):
     assert masked(text) == text
 
 
-_SOUGHT = [pattern for pattern, _ in secrecy._PATTERNS if "(?<=://)" not in pattern.pattern]
+_SOUGHT = [
+    re.compile(pattern, re.IGNORECASE | re.DOTALL)
+    for pattern, _ in secrecy._PATTERNS
+    if "(?<=://)" not in pattern
+]
 
 
 @pytest.mark.parametrize("pattern", _SOUGHT, ids=lambda pattern: pattern.pattern[:24])
