@@ -18,13 +18,13 @@ from pathlib import Path
 from redis.asyncio import Redis
 
 from benchmarks.agents import memory_mib
+from benchmarks.shared_records import read_once, share_records
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged
 from peerupgrade.core.messages.replies import Done, Reply
 from peerupgrade.core.messages.requests import Commit, Request
-from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
@@ -34,8 +34,6 @@ from peerupgrade.runtime.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings
-from peerupgrade.wire import fields
-from peerupgrade.wire.record_changes import mark_of, read_broadcast
 
 
 @dataclass(slots=True)
@@ -100,35 +98,6 @@ def ended_file(pid: int) -> Path:
     return Path(tempfile.gettempdir(), f"peerupgrade-bench-ended-{pid}")
 
 
-_READ: dict[tuple[str, str], Broadcast | None] = {}
-_WRITTEN: dict[int, tuple[ClusterRecord, dict[str, str]]] = {}
-_KEPT_MAX = 1000  # some nodes are hundreds of commits behind the others
-_write = fields.record_to_fields
-
-
-def _read_once(text: str, known: ClusterRecord | None) -> Broadcast | None:
-    """Decode a broadcast once for all nodes of this process.
-
-    In a rollout, every node receives several commits for every other node. Real nodes decode them
-    on their own machines; here a thousand nodes would do so one after the other on one processor.
-    """
-    key = (text, mark_of(known) if known is not None else "")
-    if key not in _READ:
-        if len(_READ) >= _KEPT_MAX:
-            del _READ[next(iter(_READ))]
-        _READ[key] = read_broadcast(text, known)
-    return _READ[key]
-
-
-def _write_once(record: ClusterRecord) -> dict[str, str]:
-    """Encode a record once for all nodes of this process, which share it since `_read_once`."""
-    if id(record) not in _WRITTEN:
-        if len(_WRITTEN) >= _KEPT_MAX:
-            del _WRITTEN[next(iter(_WRITTEN))]
-        _WRITTEN[id(record)] = (record, _write(record))  # the record is kept, so its id stays taken
-    return _WRITTEN[id(record)][1]
-
-
 STEPS = ("drain", "install", "verify", "undrain")
 
 
@@ -138,7 +107,7 @@ def _installing(settings: Settings, *, commands: bool, install_s: float) -> Agen
     Its steps are commands that do nothing, or only the installation, which takes `install_s`.
     """
     node, installed = (
-        AgentNode(settings, connect=partial(noted, read=_read_once)),
+        AgentNode(settings, connect=partial(noted, read=read_once)),
         settings.installed,
     )
 
@@ -190,7 +159,7 @@ class Worker(NodeWorker):
 
     async def install_by_rollouts(self, commands: bool, install_s: float = 0.0) -> int:
         """Let rollouts upgrade the nodes that are made later; see `_installing`."""
-        fields.record_to_fields = _write_once
+        share_records()
         self._make_node = partial(_installing, commands=commands, install_s=install_s)
         return 0
 

@@ -2,7 +2,8 @@
 
 One process has the node that is master until its own upgrade, which is the last one. The other
 nodes share two more, so that no event loop has more to do than a processor can. The nodes of
-a process decode and encode each record only once, and all state is kept in memory.
+a process decode and encode each record only once (see `shared_records`), and all state is kept in
+memory.
 
 The time of a scrape includes waiting for a processor that those keep busy; its processor time does
 not. A second rollout has slow steps and a larger budget, so that many turns are under way at once.
