@@ -259,7 +259,7 @@ class Agent:
         return missing_programs(self._own, brought, self.settings.installed)
 
     async def _build(self, settings: Settings) -> AgentNode:
-        """Check the connections and build the node, the same way for `--check` and for a start.
+        """Check the connection settings and build the node, for a start or for `--check`.
 
         Raises:
             ConfigError: A setting cannot be used.
@@ -533,12 +533,17 @@ class Agent:
 
     @property
     def _held(self) -> tuple[str, ...]:
-        """The addresses in the settings that this agent listens on."""
+        """The configured network addresses on which this agent is listening."""
         return self._listen, self.settings.gossip
 
 
 def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnSteps) -> None:
-    """Register `before_command`, `migration_command` and `lowest_supported_command`."""
+    """Register the commands that run when the acting version rises, and that check a release.
+
+    `before_command` and `migration_command` run once for the cluster, before and after the rise.
+    `lowest_supported_command` prints the oldest version that a release supports. It is added to the
+    prepare step of an upgrade, which then fails for a release that could not join.
+    """
     for phase in HookPhase:
         if command := getattr(own, phase.command):
             node.on_every_raise(phase, HookCommand(phase, command))

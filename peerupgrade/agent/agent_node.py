@@ -76,7 +76,8 @@ class AgentNode(Node):
     def remember_switches(self) -> None:
         """Declare that switching the program to a new acting version has a lasting effect.
 
-        The node then repeats a switch until it succeeds, even after a restart of the agent.
+        The node then repeats a failed or interrupted switch until it succeeds, even after a restart
+        of the agent.
         """
         self._internals.role.has_lasting_switches = True
 
@@ -122,11 +123,11 @@ class AgentNode(Node):
         return self._internals.membership.record
 
     def look_up_with(self, look_up: LookUp) -> None:
-        """Set the function that finds configured commands that could not run in an upgrade."""
+        """Set the function that checks whether the configured upgrade commands can be run here."""
         self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
-        """Set the function that reads the labels whose values are printed by commands."""
+        """Set the function that runs the configured commands which print the node's labels."""
         self._read_labels = read
 
     async def update_labels(self) -> None:
@@ -172,7 +173,8 @@ class AgentNode(Node):
     def is_drained(self) -> bool:
         """True while an upgrade takes the node out of service, from the drain step on.
 
-        A drain step that reports that it is waiting has not taken the node out of service yet.
+        While the drain step reports that it is waiting, for example for Kubernetes to allow an
+        eviction, the node still serves and the result is False.
         """
         progress = self._internals.membership.persisted_state.turn_progress
         if progress is None or progress.state is not TurnState.RUNNING:
@@ -231,7 +233,8 @@ async def read_labels(settings: AgentSettings) -> dict[str, str]:
 def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it first refreshes the node's labels.
 
-    No node is taken down before all have run that step, so the master chooses by current labels.
+    Labels are the names and values by which the master chooses the order of the nodes. No node is
+    taken down before all have run the prepare step, so the master chooses by current labels.
     """
 
     async def run(context: TurnContext) -> str | None:

@@ -83,10 +83,10 @@ class Boards:
             _put(viewer, self._everything_again(viewer, changes) if viewer.full() else changes)
 
     def _everything_again(self, viewer: asyncio.Queue[Board | None], changes: Board) -> Board:
-        """Return the whole state in place of a viewer's unread messages.
+        """Empty the queue of a slow viewer of the live page; return the whole state instead.
 
-        The viewer still shows the members whose departure was in those messages, so the result
-        names them as gone.
+        The result also lists the members that have left according to the discarded updates, because
+        the viewer would otherwise keep showing them.
         """
         missed = [*(viewer.get_nowait() for _ in range(viewer.qsize())), changes]
         gone = {name for board in missed if board is not None for name in board.gone}
@@ -151,7 +151,7 @@ class _Latest:
         """Yield `(name, (facts, response))` for each member that the live page shows.
 
         `response` is the member in its API form, and `facts` are the values from which it was made.
-        It is reused while they are unchanged.
+        The previous response is reused while these values are unchanged.
         """
         stored = report.snapshot.members if report.snapshot is not None else {}
         sightings = gossip.sightings if gossip is not None else {}

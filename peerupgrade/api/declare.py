@@ -38,7 +38,8 @@ class Endpoint(Generic[P, Q, R]):
     Attributes:
         name: The name of the class attribute that holds the declaration.
         path: The URL path, which may contain `{name}` for fields of the request.
-        request, response: The types of both. The response is text if `media_type` is not JSON.
+        request, response: The types of the request and of the response. The response is text if
+            `media_type` is not JSON.
         text: A description in one line.
         scope: The access that a caller needs.
         media_type: The media type of the response.

@@ -106,12 +106,12 @@ def find() -> list[Running]:
 
 
 def is_published(path: Path) -> bool:
-    """Check that the file announcing a node still exists, and is where commands look for it."""
+    """True if the file announcing a node still exists, and is where commands look for it."""
     return path.parent == directory_of_nodes() and path.exists()
 
 
 def directory_of_nodes() -> Path:
-    """Return the directory in which commands look for the nodes of this user."""
+    """Return the directory with the files by which commands find this user's nodes."""
     # Commands from cron and `su` lack the variable, or have that of another user.
     session, usual = os.environ.get("XDG_RUNTIME_DIR"), _SESSIONS / str(os.getuid())
     if session and _is_own(Path(session)):
@@ -165,7 +165,7 @@ def _read(path: Path) -> Running | None:
 
 
 def _is_running(running: Running) -> bool:
-    """Check that a node's process still runs, and that its id was not reused by another one."""
+    """True if a node's process still runs, and its id was not reused by another process."""
     try:
         os.kill(running.pid, 0)
     except (ProcessLookupError, PermissionError):  # it has ended, or belongs to another user

@@ -1,8 +1,8 @@
 """All endpoints of the HTTP API: path, request, response and description.
 
 Routes, parameter checks, the OpenAPI document and the methods of `Client` are derived from these
-tables. The handlers are in `routes`, the types in `structs`. The classes are released bases of
-`Client`, so they keep their names.
+tables. The handlers are in `routes`, the types in `structs`. The classes here must not be renamed,
+because earlier releases have published them as base classes of `Client`.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ class ClusterReport:
 class NodeEvent:
     """Something that happened on a node, as listed in its event stream.
 
-    `revision` is the number of the newest cluster record that the node knew then.
+    `revision` is the number of the newest change to the cluster's state that the node knew then.
     """
 
     at_ms: int
@@ -89,7 +89,8 @@ class Finding:
 class NodeView(Protocol):
     """The operations that the HTTP API needs from the node that it serves.
 
-    `runtime.operations.Operations` implements and documents the methods.
+    They return the state of the node and its cluster, and carry out the commands of operators.
+    `runtime.operations.Operations` implements them.
     """
 
     @property

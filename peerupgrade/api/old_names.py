@@ -1,8 +1,8 @@
-"""Old names in requests and responses of the HTTP interface, and so in what commands print as JSON.
+"""Keeps the field names of older releases working in the HTTP API and in the JSON of commands.
 
-Responses contain the old fields beside the current ones. Where an old name means something else
-now, the newer meaning wins. The tables are here and not in `compat`, because they refer to the
-types of the API, which that package may not import.
+Responses contain the old fields beside the current ones. If an old name is now used for something
+else, it has the new meaning. The tables of names are here and not in the package `compat`, because
+they refer to the types of the API, which that package may not import.
 """
 
 from __future__ import annotations

@@ -98,7 +98,7 @@ def _responses(endpoint: Endpoint[Any, Any, Any], refs: dict[Any, Any]) -> dict[
 
 
 def _require_all(components: dict[str, Any]) -> None:
-    """Mark the fields of responses as required: this release always sends them."""
+    """Mark all fields of responses as required in the OpenAPI schemas, as they are always sent."""
     responses = {kind.__name__ for kind in _subclasses(Response)}
     for name in responses & components.keys():
         components[name]["required"] = list(components[name]["properties"])

@@ -1,6 +1,7 @@
 """Makes the responses of the HTTP API from the types of the core.
 
-`Response.of` copies the fields that have the same name in both, so only the others are here.
+Fields that have the same name in both types are copied automatically by `Response.of`, so this
+module computes only the others.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def freshness(report: ClusterReport) -> dict[str, Any]:
 
 
 def newest_record(report: ClusterReport, node: NodeStatus) -> ClusterRecord | None:
-    """Return the newer of the cluster record in the store's snapshot and the node's own copy."""
+    """Return the newer of two copies of the cluster's state: the store's and the node's own."""
     stored = report.snapshot.record if report.snapshot is not None else None
     if stored is None or node.record is None:
         return stored or node.record
@@ -262,8 +263,9 @@ def member_response(
 ) -> members.Member:
     """Make the response about one node, from the store and from gossip.
 
-    The store knows the members, gossip knows which nodes are reachable. While the store does not
-    answer, announcements by gossip are newer than its last snapshot.
+    The store knows the members and their versions. Gossip, the packets that nodes send to each
+    other directly, shows which nodes are reachable. While the store does not answer, what a node
+    announces by gossip takes precedence over the last state read from the store.
     """
     snapshot = report.snapshot
     known = snapshot.members.get(name) if snapshot is not None else None
@@ -469,7 +471,10 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 
 def _warnings(view: RolloutView) -> tuple[str, ...]:
-    """Warn about failures that the rollout would not detect."""
+    """Return warnings about failures that a rollout would not notice on the remaining nodes.
+
+    For example, these nodes may have no health probe.
+    """
     if not view.rollout.phase.goes_forward or view.rollout.kind is RolloutKind.PREPARATION:
         return ()
     pending = (part.member for part in view.members if part.state in ("waiting", "in_progress"))

@@ -86,7 +86,11 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
 
 
 def part_kind(part: TimelinePart) -> str:
-    """Return the key in `COLOURS` for a bar of the timeline: its step, "failed", or ""."""
+    """Return the name that selects the colour of a bar in the timeline of a rollout.
+
+    That is the bar's upgrade step, "failed" if the step has failed or its result is unknown, or ""
+    if the step has no colour of its own.
+    """
     step, _, state = part.what.partition(" ")
     if state in ("failed", "unknown"):
         return "failed"

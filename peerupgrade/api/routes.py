@@ -1,6 +1,7 @@
 """Handlers of the endpoints: each converts a typed request to a typed response.
 
-While the store does not answer, responses come from its last snapshot and have `live` false.
+While the store does not answer, responses come from the last state that was read from it, and their
+field `live` is false.
 """
 
 from __future__ import annotations

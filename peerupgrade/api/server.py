@@ -72,7 +72,7 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
 
 
 def _lead_to(address: str) -> _WebHandler:
-    """Make a handler that redirects to an address; a relative one works behind proxies."""
+    """Make a handler that redirects to `address`, which may be relative to work behind proxies."""
 
     async def redirect(_: web.Request) -> web.Response:
         return web.Response(status=302, headers={"Location": address})
@@ -116,9 +116,9 @@ async def _read_parameters(request: web.Request, endpoint: Endpoint[Any, Any, An
 
 
 def _said(part: str, error: msgspec.ValidationError) -> str:
-    """Word a validation error of a request's query or body for people.
+    """Return a readable message for a validation error in a request's query or body.
 
-    Commands show this message too, for example if a variable of a script is empty.
+    The message must also suit users of the command line, who see it if an argument is invalid.
     """
     length_error = _LENGTH.fullmatch(str(error))
     if length_error is None:

@@ -21,7 +21,7 @@ class Scope(Enum):
     ADMIN = "Token with the scope admin needed."  # for changes that cannot be taken back
 
     def includes(self, other: Scope) -> bool:
-        """True if a token of this scope allows endpoints of the other one."""
+        """True if a token with this level of access may use endpoints that require `other`."""
         order = list(Scope)
         return order.index(self) >= order.index(other)
 
@@ -34,7 +34,8 @@ _CHARS_MIN = 16  # a shorter one could be guessed
 class Token:
     """An access token of the HTTP interface, and what it allows.
 
-    Its `name` is shown in the history, and is empty for the node's own token.
+    Its `name` identifies the author of a change in the cluster's history. The name is empty for the
+    node's own token.
     """
 
     secret: bytes

@@ -24,7 +24,10 @@ class Command:
         summary: One sentence, which is also shown in the list of commands.
         details: Further paragraphs of help.
         examples: Command lines that can be pasted.
-        words, responds, prints, deprecated: The arguments of the `@command` decorator.
+        words: The words after `peerupgrade` on the command line.
+        responds: The endpoint of the HTTP API whose response `-o json` prints, if any.
+        prints: The type of any other JSON that the command prints, as `module:name`.
+        deprecated: What to use instead, if the command is deprecated.
     """
 
     words: str

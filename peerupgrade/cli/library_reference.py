@@ -93,7 +93,11 @@ def _public(thing: Any, import_line: str) -> Iterator[str]:
 
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
-    """Yield the public methods and properties, without old names and those of other libraries."""
+    """Yield the name and object of each public method and property of the class `kind`.
+
+    Names that are kept only for compatibility, and those inherited from other libraries, are left
+    out.
+    """
     members = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
     for name, member in members.items():
         function = member.fget if isinstance(member, property) else member

@@ -11,10 +11,15 @@ class Simulation(Struct, frozen=True):
     """The JSON output of `peerupgrade sim`, which simulates upgrades under random faults.
 
     Attributes:
-        seeds, simulated_s, took_s, events, raises: The totals over all seeds.
-        fired, crash_points, exercised: How often each fault, crash point and invariant occurred.
+        seeds: The number of simulations, each with its own random seed.
+        simulated_s, took_s: Their total simulated time, and the real time that they took.
+        events, raises: The total numbers of events, and of rises of the acting version.
+        fired: How often each fault happened.
+        crash_points: How often a node was made to fail just before or after each kind of action.
+        exercised: How often each invariant could have broken.
         failed: The seeds that broke an invariant.
-        never_tried: The faults and invariants that did not occur, although there were enough seeds.
+        never_tried: The faults that never happened and the invariants that were never at risk,
+            although there were enough seeds.
     """
 
     seeds: int
@@ -39,13 +44,16 @@ class FailedSeed(Struct, frozen=True):
 class Exploration(Struct, frozen=True):
     """The JSON output of `peerupgrade explore` for one small cluster.
 
+    The command tries every order of events. In a sample of the states that it reaches, it also
+    stops all faults, and checks whether the upgrade completes.
+
     Attributes:
         states, transitions, depth: The size of the search.
         seconds: The duration of the search.
         reached: How often each expected situation was reached.
         never_reached: The expected situations that were not reached.
         recovered: The number of sampled states from which the upgrade completed.
-        operator_needed: The number of sampled states that need an operator instead, by blocker.
+        operator_needed: The number of sampled states that need an operator instead, by reason.
         problem: The invariant that was broken, or "" if none was.
     """
 
@@ -89,7 +97,7 @@ class ChangedKeys(KeyList, frozen=True):
 
 
 class KnownKey(Struct, frozen=True):
-    """The id of a gossip key, and whether outgoing packets are encrypted with it (`seals`)."""
+    """A key for the packets between nodes: its id, and whether it encrypts those sent (`seals`)."""
 
     key: str
     seals: bool

@@ -25,8 +25,9 @@ class Requests(Struct, frozen=True):
 class Records(Struct, frozen=True):
     """The counts of notes in the demo's JSON report.
 
-    Of `count` written notes, `kept` have their last value on every node, and `in_new_format` of
-    those are converted. `counted_by_format` has the store's own counts.
+    `count` notes were written, of which `kept` have their last value on every node. Of those,
+    `in_new_format` were converted to the format of the new release. `counted_by_format` is the
+    number of notes in each format according to the store.
     """
 
     count: int

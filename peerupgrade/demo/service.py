@@ -1,8 +1,9 @@
-"""The service of the demo: notes over HTTP, in a collection.
+"""The demo's web service, which stores notes as shared data of the cluster.
 
     python -m peerupgrade.demo.service VERSION CLUSTER HOME PORT
 
-An agent runs it. To use a collection, it embeds a node of its own, which is another member.
+An agent runs the service. The service also embeds a node of its own, because only an embedded node
+can use shared data. So each demo node is two members of the cluster.
 """
 
 from __future__ import annotations

@@ -66,7 +66,10 @@ async def _needs_version(cluster: FleetCluster, version: str) -> bool:
 
 
 async def _begin(cluster: FleetCluster, order: Order) -> str:
-    """Start or join a cluster's rollout, and return its id; "" if there is nothing to do."""
+    """Start upgrading a cluster, unless it is already being upgraded to the same version.
+
+    Return the id of the rollout, or "" if all nodes already have the version.
+    """
 
     async def begin(client: Client) -> str:
         upgrade = await client.upgrade()

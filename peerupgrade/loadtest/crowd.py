@@ -301,14 +301,14 @@ async def gathered(
     whole: bool = False,
     module: str = "peerupgrade.loadtest.worker",
 ) -> AsyncIterator[Crowd]:
-    """Start the worker processes of a load test, without nodes yet; `form` starts those.
+    """Start the worker processes of a load test, and yield them without any nodes yet.
 
     Args:
         place: The store and the directory of the test.
         count: The number of nodes.
         processes: The number of processes that share the nodes.
-        whole: Whether the nodes have all features. Up to `ALONE_MAX` such nodes each have their own
-            process.
+        whole: Whether the nodes have all features, including gossip and HTTP. In a small cluster,
+            each such node gets a process of its own.
         module: The Python module that each process runs.
     """
     names = [f"n{number:04}" for number in range(count)]

@@ -38,7 +38,7 @@ class WorkerProcess:
         self._asking = asyncio.Lock()
 
     async def start(self) -> None:
-        """Start the process."""
+        """Start the worker process, with pipes for its requests and responses."""
         self.process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", self.module,
             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, limit=_LINE_BYTES_MAX,
@@ -65,7 +65,7 @@ class WorkerProcess:
         return reply["result"]
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal to the process."""
+        """Send a signal to the worker process."""
         self.process.send_signal(number)
 
     async def kill(self) -> None:

@@ -12,7 +12,7 @@ from peerupgrade.loadtest.crowd import Crowd
 class RaiseStage(NamedTuple):
     """One measured stage of a switch to a new acting version.
 
-    The stage ends when the last node has recorded the event `mark`.
+    The stage ends when the slowest node has recorded the event whose name is `mark`.
 
     Attributes:
         by_nodes: Whether every node works in this stage, or only the store and the master.
@@ -40,7 +40,10 @@ STAGES = (
 
 
 def quiet_s(nodes: int) -> float:
-    """Return how long to leave a switching cluster alone, as queries would slow its nodes."""
+    """Return for how many seconds a load test sends no queries to nodes that are switching.
+
+    Queries would take processor time from the switch to the new version, which is being measured.
+    """
     return 0.2 + nodes / 2_000
 
 

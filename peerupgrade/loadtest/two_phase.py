@@ -1,9 +1,9 @@
 """A minimal two-phase switch of version, whose time is the lower bound for a load test.
 
-Theory of operation: each bare node has one connection and a file. The last upgrade is reported to a
-coordinator. It publishes the coming version, which every node acknowledges; then it publishes the
-switch, which every node writes to its file and confirms. A script counts the replies in the store,
-and tells the coordinator only when all are there.
+Theory of operation: each of the minimal ("bare") nodes has only a Redis connection and a file. When
+the last node reports its upgrade, a coordinator publishes the coming version, which every node
+acknowledges. The coordinator then publishes the switch, which every node writes to its file and
+confirms. A script in Redis counts the replies, and tells the coordinator only when all are there.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class BareNodes:
         return [node.switched_s for node in self._made]
 
     async def aclose(self) -> None:
-        """Close all connections."""
+        """Close the Redis connections and the files of this process's minimal comparison nodes."""
         lines = [*self._made, *([self._coordinator] if self._coordinator else [])]
         await asyncio.gather(*(line.aclose() for line in lines))
         for node in self._made:

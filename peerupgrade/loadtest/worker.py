@@ -1,7 +1,8 @@
 """Worker process with several real nodes, each with its own connections and state.
 
-Each is a `Node`, as in any application, but its ports record the times of important events. Only
-`whole` nodes gossip and serve HTTP, so that a machine can run a thousand of the others.
+Each is a `Node`, as in any application, but its connections and disk record the times of important
+events. Exchanging packets with other nodes (gossip) and serving HTTP are optional, so that one
+machine can run a thousand nodes without them.
 """
 
 from __future__ import annotations
@@ -74,7 +75,11 @@ class NotedStore:
         self.read_notes, self.write_notes = store.read_notes, store.write_notes
 
     async def call(self, request: Request) -> Reply:
-        """Pass a request to the store, count it, and record the time if it marks a stage."""
+        """Pass a request to the store and count it; record the time if the load test measures it.
+
+        Times are recorded for admissions, the master's election and decisions, and confirmations of
+        a version.
+        """
         notes = self._notes
         notes.calls[type(request).__name__] += 1
         match request:
@@ -162,9 +167,10 @@ NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of th
 async def noted(
     settings: Settings, *, read: ReadBroadcast | None = None
 ) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open a node's store, broadcast and disk connections, wrapped to record times in `NOTES`.
+    """Open a node's store, broadcast and disk connections, wrapped to record event times.
 
-    `read` replaces `RedisBus.read`, the function that decodes broadcasts.
+    Yield the wrapped connections and the underlying links to Redis servers. The times are collected
+    in `NOTES`. If `read` is given, it replaces the function that decodes broadcasts.
     """
     async with open_ports(settings) as (ports, links):
         notes = NOTES[settings.name]
@@ -203,8 +209,9 @@ class NodeWorker:
     ) -> int:
         """Create and start the named nodes, and return the id of this process.
 
-        Only `whole` nodes gossip and serve HTTP. Unless `at_once` is set, each group of nodes is
-        admitted before the next one starts.
+        Unless `whole` is set, the nodes neither exchange packets with each other (gossip) nor serve
+        HTTP. Unless `at_once` is set, they start in groups, each after the previous group was
+        admitted.
         """
         if not whole:
             settings |= {"gossip": "", "listen": ""}
@@ -271,11 +278,12 @@ class NodeWorker:
         )
 
     async def install(self, names: list[str], version: str, quiet_s: float = 0.0) -> float:
-        """Install a version on nodes in groups; return the monotonic time of the last group.
+        """Install a version on the named nodes, a group at a time.
 
-        Without groups, many nodes on one machine would delay each other until the store seems dead.
-        The method returns only after `quiet_s`, because its caller would take processor time from
-        the switch that is being measured.
+        Return the monotonic time at which the last group got the version. Without groups, many
+        nodes on one machine would delay each other until the store seems dead. The method returns
+        only after `quiet_s` seconds, because its caller would take processor time from the switch
+        that is being measured.
         """
         for at in range(0, len(names), _PORTION):
             some = names[at : at + _PORTION]
@@ -308,7 +316,7 @@ class NodeWorker:
         return [NOTES[name].admitted_s for name in self.nodes]
 
     async def calls(self) -> dict[str, int]:
-        """Return the number of requests to the store, by kind."""
+        """Return how many requests of each kind this process's nodes have sent to the store."""
         return dict(sum((notes.calls for notes in NOTES.values()), Counter()))
 
     async def cpu_s(self) -> float:
@@ -318,7 +326,10 @@ class NodeWorker:
     # --- the limit --------------------------------------------------------------------------------
 
     async def start_bare(self, store: str, cluster: str, nodes: int, count: int, home: str) -> int:
-        """Start `count` minimal comparison nodes in this process, of `nodes` in all processes."""
+        """Start `count` minimal comparison nodes in this process, of `nodes` in all processes.
+
+        Return `count`.
+        """
         self._bare = BareNodes(store, cluster, nodes)
         await self._bare.start(count, Path(home))
         gc.freeze()  # otherwise the nodes would be slower beside them

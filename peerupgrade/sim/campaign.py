@@ -25,7 +25,8 @@ class Campaign:
     Attributes:
         took_s: The seconds of real time that they took.
         fired: How often each fault happened.
-        sprung: How often a node was struck at each crash point.
+        sprung: How often a node was made to fail at each crash point, which is the moment just
+            before or after an action such as a write to disk.
         exercised: How often each invariant could have broken.
     """
 
@@ -58,7 +59,10 @@ class Campaign:
 
     @property
     def never_fired(self) -> list[str]:
-        """The faults that never happened, and the crash points at which no node was struck."""
+        """The faults that never happened, and the crash points at which no node was made to fail.
+
+        A crash point is the moment just before or after an action such as a write to disk.
+        """
         return sorted(set(FAULTS) - set(self.fired)) + sorted(set(CRASH_POINTS) - set(self.sprung))
 
     @property

@@ -1,8 +1,9 @@
 """The names of all crash points: the moments at which a node must survive a crash.
 
-An effect that changes something outside the node (on disk, in the store, on a lock server, in the
-application) has two: before the effect, and after it but before the node learns its result. The
-simulator and the chaos runs crash, pause or fail nodes there.
+Every action that changes something outside the node (on disk, in the store, on a lock server, in
+the application) has two crash points. One is before the action, and the other after it but before
+the node learns the result. The simulator, and the tests that inject faults into real processes,
+crash or pause nodes there, or make the action fail.
 """
 
 from __future__ import annotations
@@ -52,7 +53,11 @@ CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "
 
 
 def deed(effect: effects.Effect) -> str:
-    """Return the crash point name for an effect, such as "persist"; "" if it changes nothing."""
+    """Return the name of a node's action, such as "persist", for naming its crash points.
+
+    Crash points are the moments just before and after an action, at which the simulator can make
+    the node fail. An action that changes nothing outside the node has none, and the result is "".
+    """
     match effect:
         case effects.CallStore(request=request):
             return stored_deed(request)
@@ -63,12 +68,20 @@ def deed(effect: effects.Effect) -> str:
 
 
 def stored_deed(request: requests.Request) -> str:
-    """Return the crash point name for a request to the store, or "" if it has none."""
+    """Return the name of a request to the store, for naming its crash points; "" if it has none.
+
+    Crash points are the moments just before and after a write, at which the simulator can make the
+    node fail.
+    """
     if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
     return _WRITE_NAMES.get(type(request), "")
 
 
 def lock_deed(request: LockRequest) -> str:
-    """Return the crash point name for a request to a lock server, such as "lock acquire"."""
+    """Return the name of a request about the master's lock, such as "lock acquire".
+
+    The name identifies the moments before and after the request at which the simulator can make a
+    node fail (crash points).
+    """
     return _LOCKS[type(request)]

@@ -68,7 +68,11 @@ class SimStore:
     def execute(
         self, request: requests.ServerRequest, now_s: float
     ) -> tuple[Reply, list[Broadcast]]:
-        """Execute a request, and wait for the replica if the real client does."""
+        """Execute a request on this server, and return the reply and the resulting broadcasts.
+
+        Writes that must survive a failover, such as the master's decisions, are also copied to the
+        replica. If the replica is unreachable, the reply says that they are not durable.
+        """
         if not isinstance(request, _Reads) and not self._writable(now_s):
             return Failed("the server refuses writes"), []
         reply, messages = execute(self.state, request, self.now_ms(now_s), self.identity)
@@ -80,7 +84,10 @@ class SimStore:
         return reply, messages
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a request for the master's lock; the store is also the first lock server."""
+        """Execute a request for the master's lock; the store is also the first lock server.
+
+        Return the reply, and the broadcasts that the request causes.
+        """
         if not self._writable(now_s):
             return LockReply(granted=False, answered=False), []
         now_ms = self.now_ms(now_s)
@@ -118,7 +125,7 @@ class SimStore:
         self.up = True
 
     def abandon(self, now_s: float) -> SimStore:
-        """Promote the replica while the old primary lives on, and return the old one."""
+        """Fail over to the replica, and return the old primary, which keeps running separately."""
         old = SimStore(
             with_replica=True,
             state=self.state,
@@ -159,5 +166,8 @@ class SimLockServer:
     state: LockState = field(default_factory=LockState)
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a request to acquire, extend or release the master's lock on this server."""
+        """Execute a request to acquire, extend or release the master's lock on this server.
+
+        Return the reply, and the broadcasts that the request causes.
+        """
         return execute_lock(self.state, request, int(now_s * 1000))

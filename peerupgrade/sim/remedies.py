@@ -62,9 +62,9 @@ def help_out(world: World) -> None:
 
 
 def _end_long_rollout(world: World) -> None:
-    """Abort a rolling restart or a downgrade that has run for long.
+    """Abort a rollout that restarts or downgrades the nodes, if it has run for too long.
 
-    That leaves the simulation time for the upgrade to the newest release.
+    Otherwise the simulation could run out of time before its final upgrade to the newest release.
     """
     record, now_ms = world.store.state.record, world.store.now_ms(world.agenda.now_s)
     rollout = record.rollout if record is not None else None
@@ -77,7 +77,8 @@ def _end_long_rollout(world: World) -> None:
 def _remove(world: World, blocker: Blocker, refused: Collection[str]) -> None:
     """Do what an operator is advised to do about one reason why the upgrade waits.
 
-    `refused` names the nodes that the cluster has refused, whose own message is followed instead.
+    `refused` names the nodes that the cluster has refused to admit. For those, the advice in the
+    refusal takes precedence, and the caller follows it.
     """
     match blocker.code:
         case code if code in _GONE:
@@ -112,7 +113,11 @@ def _is_refused(machine: Machine) -> bool:
 
 
 def _maintain(world: World, machine: Machine, newest: int) -> None:
-    """Install the next release if the cluster is ready for it, and make the installed one run."""
+    """Upgrade a machine by one release if the cluster is ready for that, as an operator would.
+
+    Otherwise start its node if it is stopped, or restart it if it does not run the installed
+    release.
+    """
     node, record = machine.node, world.store.state.record
     acting = record.acting if record is not None else None
     rollout = record.rollout if record is not None else None
@@ -172,7 +177,7 @@ def _is_spoiled(world: World, name: str) -> bool:
 
 
 def _restart(world: World, name: str) -> None:
-    """Repair the program, and restart its agent."""
+    """Repair a broken installation on the named machine, and restart its running node."""
     machine = world.machines.get(name)
     if machine is not None and machine.node is not None:
         machine.spoiled = None
@@ -180,9 +185,10 @@ def _restart(world: World, name: str) -> None:
 
 
 def _install_by_hand(world: World, name: str) -> None:
-    """Install by hand the release that a rollout waits for on a node, and restart the node.
+    """Act as the operator for whom a rollout waits: install its release on a node, and restart.
 
-    For a task, restart it with a release that may serve.
+    If the rollout only runs a task, such as a restart, the node keeps its release, unless that is
+    below the acting version. Then it gets the acting version.
     """
     record, machine = world.store.state.record, world.machines.get(name)
     turn = record.rollout.turn_of(name) if record is not None and record.rollout else None

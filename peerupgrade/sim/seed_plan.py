@@ -114,7 +114,10 @@ def _is_about_takeovers(seed: int) -> bool:
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
-    """Choose the nodes that have a prepare step: none in half of the seeds, else most nodes."""
+    """Yield the names of the simulated nodes whose upgrade has a prepare step, like a download.
+
+    For about half of the random seeds there are none. For the others, most nodes have the step.
+    """
     if child(seed, "preparing").random() < _PREPARES:
         for index in range(nodes):
             if child(seed, f"preparing n{index}").random() < _HAS_PREPARE_STEP:
@@ -155,9 +158,10 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
 
 
 def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
-    """Plan the faults in `LATER_FAULTS`, numbering the events from `number` on.
+    """Plan faults of the kinds that were added to the simulator later (`LATER_FAULTS`).
 
-    Each kind has a generator of its own, so that adding a kind changes no existing seed.
+    The planned events are numbered from `number` on. Each kind has a random generator of its own,
+    so that adding a kind does not change the other events of any seed.
     """
     for kind in LATER_FAULTS:
         rng = child(seed, kind)
@@ -202,7 +206,10 @@ class Director:
             self.happened.append(happening)
 
     def _upgrade(self, name: str) -> bool:
-        """Install the second release on a machine and restart it, unless it already has that."""
+        """Install the second release on a machine and restart it, unless it already has that.
+
+        Return False if the machine does not exist, or needs no upgrade.
+        """
         machines = self.world.machines.values()
         machine = next(
             (candidate for candidate in machines if candidate.place.partition("-")[0] == name), None

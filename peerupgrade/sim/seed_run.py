@@ -27,7 +27,8 @@ class SeedResult:
     Attributes:
         problem: The invariant that was broken, or why the cluster did not converge; otherwise "".
         fired: How often each fault happened.
-        sprung: How often a node was struck at each crash point.
+        sprung: How often a node was made to fail at each crash point, which is the moment just
+            before or after an action such as a write to disk.
         exercised: How often each invariant could have broken.
         digest: A hash of the final state and the trace, which shows whether two runs were the same.
     """
@@ -93,7 +94,10 @@ def run_seed(
 
 
 def shrink_seed(seed: int, nodes: int) -> SeedResult:
-    """Return the smallest run of a failing seed that breaks the same invariant, with its story."""
+    """Rerun a failing simulation with as few of its planned events as break the same invariant.
+
+    Return the result of that smallest run, which includes a readable account of what happened.
+    """
     failed = run_seed(seed, nodes)
 
     def fails(numbers: list[int]) -> bool:
@@ -107,9 +111,9 @@ def shrink_seed(seed: int, nodes: int) -> SeedResult:
 def _converge(world: World) -> str:
     """End the faults and upgrade all nodes; return "" on success, or else why that is stuck.
 
-    The time limit starts over whenever a node is struck at a crash point, because that is another
-    fault. It is extended once if a program has crashed: to count as healthy again, that program
-    must run twice as long as it did before the crash, which can take up to twice `STEADY_S`.
+    The time limit starts over whenever a fault that was set up earlier still strikes a node. The
+    limit is extended once if a program has crashed, because that program counts as healthy again
+    only after running twice as long as it did before the crash.
     """
     _end_faults(world)
     deadline_s, sprung = world.agenda.now_s + HEAL_S, world.sprung.total()
@@ -145,7 +149,9 @@ def _has_crashed_program(world: World) -> bool:
 def _end_faults(world: World) -> None:
     """Stop all faults, and undo those that last.
 
-    The faults that wait at crash points stay, because many runs reach the raise only now.
+    Faults that are set to strike a node just before or after a certain action stay in place. Many
+    simulations raise the acting version only from now on, and would otherwise never test those
+    moments.
     """
     world.narrate("the faults stop")
     world.faults_ended = True
@@ -203,7 +209,7 @@ def _has_converged(world: World) -> bool:
 
 
 def _is_gossip_consistent(world: World) -> bool:
-    """True if every node knows the present state of every other one."""
+    """True if all running nodes agree, by gossip, on which nodes exist and on their states."""
     rosters = [
         machine.node.gossip.roster
         for machine in world.machines.values()

@@ -21,7 +21,10 @@ def of_effect(name: str, effect: Operate | Emit) -> str:
 
 
 def outcome(request: requests.Request, reply: Reply) -> str:
-    """Describe a store request's result, to follow the sender's name; "" if it is routine."""
+    """Describe a request to the store and its result for a simulation's summary; "" if routine.
+
+    The text is a phrase such as "is refused ...", which follows the name of the sender.
+    """
     match request, reply:
         case requests.Commit(kind=kind), Done(view=view) if view.record is not None:
             record = view.record

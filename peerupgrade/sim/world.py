@@ -1,7 +1,7 @@
 """The simulated world: real nodes and real store rules on machines, networks and servers that fail.
 
-It decides nothing of the protocol. It performs the effects of the core, and feeds the results back
-in virtual time.
+The world makes none of the protocol's decisions. It carries out the actions that the nodes ask for,
+such as requests and writes to disk, and feeds the results back to them in virtual time.
 """
 
 from __future__ import annotations

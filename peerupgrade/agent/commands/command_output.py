@@ -74,7 +74,10 @@ class CommandOutput:
         return masked(text.strip())
 
     def _end(self, position: int, count: int) -> bytes:
-        """Return up to `count` bytes before a position; the command may have written more since."""
+        """Return up to `count` bytes of the command's output that end at the offset `position`.
+
+        The command may have written more since that offset was taken.
+        """
         in_file = position - self._dropped_bytes
         data = os.pread(self.file.fileno(), min(count, in_file), max(0, in_file - count))
         return self._before[in_file - count :] + data if count > in_file else data

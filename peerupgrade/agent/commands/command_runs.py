@@ -132,7 +132,9 @@ class StepPrograms:
         self._running: set[str] = set()
 
     async def keep_in(self, directory: Path) -> None:
-        """Record running steps in a directory, and end those that an earlier agent left running.
+        """Keep a file for each running upgrade step in a directory, to clean up after a crash.
+
+        If an earlier agent has left such files, the processes of those steps are ended now.
 
         Raises:
             DiskError: The directory cannot be created.
@@ -246,7 +248,7 @@ class StepPrograms:
             await asyncio.sleep(_IDLE_POLL_S)
 
     async def _end_earlier(self) -> None:
-        """End the processes left by earlier steps, which could disturb the next step (R34)."""
+        """End leftover processes of earlier upgrade steps, which could disturb the next (R34)."""
         for marker in () if self._directory is None else tuple(self._directory.iterdir()):
             if marker.name not in self._running:
                 session = bounded.file_text(marker)
@@ -277,7 +279,7 @@ async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
 async def _shown(
     status: Awaitable[int], output: CommandOutput, show: Callable[[str], Awaitable[None]]
 ) -> int:
-    """Wait for a command's exit status, and regularly pass its latest output to `show`."""
+    """Return a command's exit status once it ends; meanwhile pass its latest output to `show`."""
     ending = asyncio.ensure_future(status)
     try:
         while not (await asyncio.wait((ending,), timeout=_SHOW_S))[0]:
@@ -289,7 +291,7 @@ async def _shown(
 
 
 async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:
-    """Wait for a command's exit status; raise `ProgramError` if its answer grows too large."""
+    """Return a command's exit status once it ends; raise `ProgramError` if it prints too much."""
     if answer is None:
         return await process.wait()
     while True:
@@ -316,8 +318,8 @@ async def _until_end(
 ) -> int:
     """Return a command's exit status; if it fails or times out, kill all its descendants.
 
-    With `waits`, a successful command counts as finished only when all processes in its session
-    have ended.
+    With `waits`, a successful command counts as finished only when all processes in its Unix
+    session have ended.
     """
     try:
         async with asyncio.timeout(timeout_s) as limit:

@@ -53,7 +53,7 @@ class Descendants:
         return {VARIABLE: self.name}
 
     def joining(self) -> Callable[[], None]:
-        """Return a `preexec_fn` that puts the child into the control group."""
+        """Return a `preexec_fn` that moves a new child process into the program's Linux cgroup."""
         group = self._cgroup
         if group is not None:
             try:
@@ -146,7 +146,7 @@ class Descendants:
             pause_s = min(longest_s, pause_s * 2)
 
     def close(self) -> None:
-        """Remove the control group, unless a process is left in it."""
+        """Remove the Linux cgroup that held the program's processes, unless one is left in it."""
         if self._cgroup is not None:
             with suppress(OSError):
                 self._cgroup.rmdir()
@@ -179,7 +179,7 @@ def _name(process: psutil.Process) -> str:
 
 
 def _is_running(process: psutil.Process) -> bool:
-    """Check whether a process runs; a zombie has ended."""
+    """True if a process still runs, and is neither a zombie nor the agent itself."""
     try:
         return bool(process.status() != psutil.STATUS_ZOMBIE) and process.pid != os.getpid()
     except psutil.NoSuchProcess:

@@ -56,9 +56,10 @@ class Lack(NamedTuple):
 
 
 def brought_by(steps: Container[str]) -> frozenset[str]:
-    """Return the command settings whose programs may be missing until an upgrade installs them.
+    """Return the names of the settings whose commands may use programs not yet installed.
 
-    These are the commands that run after the prepare or install step, if `steps` has such a step.
+    The prepare or install step of an upgrade may install programs for the commands that run after
+    it. The result is empty if `steps` has neither of these steps.
     """
     if "prepare" in steps:
         return _AFTER_PREPARE
@@ -147,7 +148,10 @@ def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
 
 
 def _quote(argv: Sequence[str]) -> str:
-    """Return a hint to quote the program's path if spaces have split it; otherwise ""."""
+    """Return a hint to put the program's path in quotes, if spaces in it have split the command.
+
+    Otherwise the result is "".
+    """
     for end in range(2, len(argv) + 1):
         path = " ".join(argv[:end])
         if Path(located(path)).is_file():
@@ -168,7 +172,11 @@ def _without(options: re.Pattern[str], words: Sequence[str]) -> Sequence[str]:
 
 
 def _behind_env(words: Sequence[str]) -> Sequence[str]:
-    """Return the command among the arguments of `env`; empty if they may change the PATH search."""
+    """Return the command that `env` runs when it is given the arguments `words`.
+
+    The result is empty if there is no command, or if the arguments may change where `env` looks for
+    the program, as `PATH=...` does.
+    """
     for number, word in enumerate(words):
         if word.startswith("PATH=") or (word.startswith("-") and word not in ("-i", "-S")):
             return ()
@@ -230,7 +238,7 @@ def _lack_of_file(path: str) -> Lack | None:
 
 
 def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
-    """Return the problem with the script that a shell or Python is given, if it has one."""
+    """Return why the script among the arguments of a shell or Python cannot be run, or None."""
     is_shell = SHELL.fullmatch(program) is not None
     arguments = _without(_FLAGS, arguments)
     if not (is_shell or _PYTHON.fullmatch(program)) or not arguments:

@@ -37,7 +37,7 @@ class Call(NamedTuple):
 
     Attributes:
         argv: The program and its arguments.
-        is_last: Whether the command can succeed only by running this program as its last action.
+        is_last: Whether every successful run of the command ends by running this program.
     """
 
     argv: Sequence[str]
@@ -45,7 +45,11 @@ class Call(NamedTuple):
 
 
 def calls(argv: Sequence[str], *, is_last: bool = True, depth: int = 0) -> Iterator[Call]:
-    """Yield a command and the programs that it may run through `sudo`, `sh -c` or a script."""
+    """Yield a command and the programs that it may run through `sudo`, `sh -c` or a script.
+
+    `is_last` says whether every successful run of the enclosing script ends with this command.
+    `depth` counts the enclosing commands, to limit the recursion.
+    """
     argv = [*dropwhile(_PREFIX.fullmatch, argv)]
     if not argv or depth > _DEPTH_MAX:
         return

@@ -171,13 +171,16 @@ def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
 def _is_empty(name: str, option: Any) -> bool:
     """Check whether a command-line option is empty, so that it counts as not given.
 
-    For some settings an empty value has a meaning of its own; then the result is False.
+    For a setting whose empty value has a meaning of its own, the result is always False.
     """
     return not DECLARED[name].is_given("".join(option) if isinstance(option, tuple) else option)
 
 
 def _is_turned_off(name: str, option: Any) -> bool:
-    """Check whether an empty option turns its setting off; `name`, for example, cannot be off."""
+    """True if a command-line option is given as empty, and its setting can be turned off.
+
+    Only a setting whose default is empty can be turned off.
+    """
     return _is_empty(name, option) and DECLARED[name].default in ("", (), {})
 
 

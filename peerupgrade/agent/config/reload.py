@@ -61,7 +61,7 @@ class Reload:
         return str(self._read().node.get("store", ""))
 
     def applied(self, configuration: Configuration) -> None:
-        """Note that the agent now uses the new values of the settings that need no restart."""
+        """Remember which of the newly read settings are now in use: those that need no restart."""
         now = _values(configuration)
         applied = _APPLIED & now.keys()
         if place_of(now["store"]) == place_of(self._in_force["store"]):
@@ -84,7 +84,10 @@ def describe(changed: frozenset[str]) -> Iterator[str]:
 
 
 def _values(configuration: Configuration) -> dict[str, Any]:
-    """Return all settings by name; for the file of tokens, also its content."""
+    """Return the values of all settings by name, for finding out which have changed.
+
+    The value of `tokens` includes the content of that file, so that an edit counts as a change.
+    """
     values = {name: configuration.value(name) for name in DECLARED}
     with suppress(OSError):  # reported when it is used
         values["tokens"] = values["tokens"] and (

@@ -23,7 +23,10 @@ def _current() -> Path | None:
 
 @cache
 def _start() -> tuple[Path | None, Path | None]:
-    """Return the directory in which this process was started, and the link that led there."""
+    """Return the directory in which this process started, and the symbolic link used to reach it.
+
+    The directory is None if it was removed, and the link is None if there is no known link.
+    """
     directory = _current()
     named = Path(os.environ.get("PWD", ""))
     if directory is None or (named.is_absolute() and named.resolve() == directory):

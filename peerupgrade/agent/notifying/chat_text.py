@@ -32,7 +32,11 @@ def literal(text: str, chars_max: int) -> str:
 
 
 def _words(text: str) -> Iterator[tuple[str, str, str]]:
-    """Yield each word as (preceding white space, word, backtick if it looks like markup)."""
+    """Split a text into words for escaping, and yield three strings for each word.
+
+    They are the white space before the word, the word itself, and a backtick if a chat program
+    might read the word as markup, or else "".
+    """
     space = ""
     for line in text.replace("`", "'").splitlines():  # a backtick would end the code span
         for place, word in enumerate(line.split()):

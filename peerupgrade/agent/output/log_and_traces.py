@@ -127,7 +127,7 @@ def _transport() -> str:
 
 @contextmanager
 def tracing(node: str, cluster: str) -> Iterator[None]:
-    """Send spans to a collector, if the usual variables of OpenTelemetry name one."""
+    """Export OpenTelemetry traces during the block, if `OTEL_*` variables name a collector."""
     if not _wants_traces():
         yield
         return

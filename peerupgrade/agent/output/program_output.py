@@ -84,7 +84,7 @@ class ProgramOutput:
     def hand_over(self) -> int:
         """Return a descriptor from which the agent that replaces this one reads further output.
 
-        The program may have closed its output, or just ended: then there is nothing to read.
+        If the program has closed its output or has just ended, the descriptor has nothing to read.
         """
         with self._closing:
             if self._is_closed:

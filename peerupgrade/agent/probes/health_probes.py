@@ -71,11 +71,11 @@ def health_checks(settings: AgentSettings) -> list[HealthCheck]:
 
 
 def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[HealthCheck]:
-    """Make a check that reports restarts of a program that the agent does not run.
+    """Make a health check that calls `report` when the program was restarted from outside.
 
-    Health probes can miss a short restart. It leaves a trace, though: the probed port has a new
-    listening socket. The list is empty if the agent runs the program, or if no local port is
-    probed.
+    Ordinary health probes can miss a short restart. This check notices it, because the probed port
+    then has a new listening socket. The result is a list with that one check. It is empty if the
+    agent runs the program itself, or if no local port is probed.
     """
     addresses = [(urlsplit(settings.health_url).hostname or "", port_of(settings.health_url))]
     if settings.health_address:

@@ -43,9 +43,9 @@ def with_support_check(
     """Wrap the prepare step of an upgrade, so that it fails for a release that could not join.
 
     A release cannot join if it no longer supports the cluster's acting version, or the oldest
-    format that shared data may still have (the data version). No node should be drained for such a
-    release. `command` may know a release only once it is downloaded, so the plan of the upgrade
-    cannot always tell.
+    format that shared data may still have. No node should be taken out of service for such a
+    release. `command` prints the oldest version that a release supports. It runs after `prepare`,
+    because it may know the release only once that step has downloaded it.
     """
 
     async def run(context: TurnContext) -> str | None:

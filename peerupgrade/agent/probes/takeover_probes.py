@@ -32,7 +32,7 @@ _RETRY_S = 0.5  # between probes of a program that starts
 
 
 def warn_of_late_probes(settings: AgentSettings) -> None:
-    """Log a warning if the only health probe can reach a new release only after clients do."""
+    """Warn if the only health probe cannot check a new release before that release gets clients."""
     is_only_probe = settings.health_command and not (settings.health_url or settings.version_url)
     if settings.run_listen and is_only_probe and not _command_for_new_release(settings):
         log.warning(
@@ -42,7 +42,11 @@ def warn_of_late_probes(settings: AgentSettings) -> None:
 
 
 def _command_for_new_release(settings: AgentSettings) -> str:
-    """Return `health_command`, aimed at the new release's Unix sockets; "" if it names none."""
+    """Return the health command, rewritten to probe a new release that has no clients yet.
+
+    The paths of the program's Unix sockets are replaced by the temporary ones of that release. The
+    result is "" if the command names no such socket.
+    """
     command = settings.health_command
     for name in {Path(address).name for address in settings.run_listen if is_path(address)}:
         named = rf"(?<![\w.-]){re.escape(name)}(?![\w.-])"
@@ -129,10 +133,11 @@ class TakeoverProbes:
             )
 
     async def _passes_at(self, url: str, address: str) -> bool:
-        """Probe the new release at one socket, and return True if it passes.
+        """Probe the new release at the socket `address`, and return True if it is healthy.
 
-        Return False if the serving release fails in the same way, so that the probe proves nothing.
-        Raise `UnavailableError` for any other failure.
+        Return False if the old release, which still serves, answers the same probe with the same
+        error, because the failure then proves nothing. Raise `UnavailableError` for any other
+        failure.
         """
         public = self._sockets.target(address)
         own = temporary_path(address) if is_path(address) else public

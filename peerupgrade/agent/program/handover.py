@@ -59,11 +59,11 @@ class RunningProgram:
         pid: The id of the program's process.
         versions: The installed and the lowest supported version of the running release.
         output_fd: The read end of the pipe with the program's output.
-        until_s: When the node's lease ends, on the `BoottimeClock`, or 0 if it has no lease.
+        until_s: When the node's lease ends, in seconds since boot, or 0 if it has no lease.
         stop_signal: The signal that asks the program to stop.
         sockets: The listening sockets that the agent has given to the program, by address.
-        mark: The name by which `Descendants` finds the program's processes. Older agents, which use
-            only one name, leave it empty.
+        mark: The name with which the program's processes are marked, so that all of them can be
+            found. It is empty if an older release of the agent has started the program.
     """
 
     pid: int
@@ -82,12 +82,12 @@ class Handover:
     Attributes:
         listen: The address of the HTTP interface.
         program: The running program, if there is one.
-        store_fd: A descriptor that keeps an embedded store running until the next agent uses it, or
-            -1.
-        node: The cluster, name and state directory, which only a restart can change. It is empty if
-            they are unknown.
-        held: The addresses in the settings on which the agent listens.
-        signals_fd: A pipe with the signals that arrived during `exec`, or -1.
+        store_fd: If the nodes have started their own store, a file descriptor that keeps that store
+            running during the replacement; otherwise -1.
+        node: The name of the cluster, the name of the node and its state directory, or empty if
+            they are unknown. The next agent must use the same ones.
+        held: The configured addresses on which the old agent listens.
+        signals_fd: A pipe with the signals that arrived during the replacement, or -1.
     """
 
     listen: str = ""
@@ -99,7 +99,10 @@ class Handover:
 
 
 def received_handover() -> Handover:
-    """Return what the previous agent of this process has passed on, and take over its signals."""
+    """Return the state passed on by the agent that this one has replaced; empty at a first start.
+
+    Signals that arrived during the replacement are raised again, so that none is lost.
+    """
     text = os.environ.pop(_VARIABLE, "")
     handover = msgspec.json.decode(text, type=Handover) if text else Handover()
     if handover.signals_fd >= 0:
@@ -111,8 +114,8 @@ def received_handover() -> Handover:
 async def check_next_agent(handover: Handover) -> bool:
     """Check that the installed release of peerupgrade accepts the settings, with `--check`.
 
-    This comes before the agent is replaced, because the program would die with an agent that cannot
-    start.
+    The running agent does this before it replaces itself by that release, because its program would
+    die with an agent that cannot start.
 
     Args:
         handover: A description of this agent, without its program and descriptors.
@@ -204,9 +207,10 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
 
 
 async def _may_go_on(program: RunningProgram) -> bool:
-    """Pause before the agent's next attempt to start, and return whether to make it.
+    """Pause after the agent's start has failed, and return True if it should try again.
 
-    After a signal, or if the node's lease ends first, stop the program and return False.
+    If a signal arrives or the node's lease ends during the pause, stop the program that the agent
+    has inherited, and return False.
     """
     loop = asyncio.get_running_loop()
     stopped = loop.create_future()

@@ -128,11 +128,11 @@ class ProgramRun:
     async def until_healthy(
         self, settings: AgentSettings, earlier: str, report_wait: Callable[[str], None]
     ) -> None:
-        """Wait until a new release is healthy, while only the agent can reach its sockets.
+        """Wait until a newly started release passes its health probes, before it gets clients.
 
         Args:
             settings: The settings that define the health probes.
-            earlier: The version that serves meanwhile, for the error message.
+            earlier: The version of the old release, which serves meanwhile, for the error message.
             report_wait: Shows operators what the upgrade is waiting for.
 
         Raises:

@@ -78,7 +78,11 @@ class Succession:
         await self._alone.wait()
 
     async def _end(self, run: ProgramRun | None, *, served: bool) -> None:
-        """Stop the release that is no longer needed, after it has accepted queued connections."""
+        """Stop the one of two running releases that is no longer needed.
+
+        If that release has `served` clients, first wait until it has accepted the connections that
+        are queued for it.
+        """
         try:
             if run is None or run.sockets is None:
                 return

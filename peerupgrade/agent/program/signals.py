@@ -61,7 +61,10 @@ async def hold_signals(*, stops: bool) -> int:
 
 
 def collect_signals(pipe: int) -> None:
-    """Raise the signals that other threads noted in a pipe again, so that they are pending here."""
+    """Send this process the signals whose numbers other threads have written to `pipe`.
+
+    That way, no signal is lost that arrived while the agent was replacing itself.
+    """
     with suppress(BlockingIOError):
         for number in os.read(pipe, 4096):
             if number in REQUESTS + STOPS:

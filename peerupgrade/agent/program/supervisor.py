@@ -1,26 +1,27 @@
 """Runs the program beside a node: starts it, restarts it after a crash, and stops it.
 
-Theory of operation: one task starts the program when it may run, and stops it when it may not.
-
-    it may      while the node operates; also while the node is away, after a node upgrade has
-                restarted the program: the acting version never passes a member that is away;
-                also while a member that was restarted cannot reach the store (unconfirmed)
-    it may not  while the node is suspended, or away to get another version; a program that has
-                ended while the node was drained for that is not started again
+Theory of operation: one task starts the program when it may run, and stops it when it may not. The
+program may run while its node serves. It may also run once an upgrade has restarted it, although
+the node is still out of service, because the acting version never rises above the release of such a
+member. Finally, it may run while a member that was restarted cannot reach the store. It may not run
+while the node is suspended (it may have lost its membership), nor while the node is out of service
+to get another version. A program that exits after the node was drained for an upgrade is not
+started again.
 
 The installed version is read before each start and reported to the node. It does not change for the
 node while the program runs, so the cluster always knows the version that runs. A program that
 crashes is started again after a pause, which grows as long as it keeps crashing.
 
-A program that has its sockets from the agent (`run_listen`) goes on during its upgrade, while the
-acting version cannot change. The restart step starts the installed version beside it. Once that is
-healthy, it gets all new connections, and the earlier one finishes its requests and ends. If the
-upgrade is given up before, the earlier one serves on while the node installs it again and returns.
+If the agent opens the program's listening sockets (`run_listen`), the program keeps serving during
+its upgrade, as long as the acting version cannot change. The restart step starts the new release
+beside the old one. Once the new release is healthy, it gets all new connections, and the old one
+finishes its requests and ends. If the upgrade is given up before that, the old release keeps
+serving while the node reinstalls it.
 
-All processes that the program has started end with it. On Linux the kernel ends the program with an
-agent that is killed, unless the program has changed its user. What a killed agent has left running
-is taken over if it is what would be started. Otherwise it is ended before the program starts again:
-an old server would hold the port and answer requests.
+All processes that the program has started end with it. On Linux, the kernel ends the program if the
+agent is killed, unless the program has changed its user. The next agent adopts a program that is
+still running, if its command and version are the expected ones. Otherwise the agent ends that
+program before starting a new one, because an old server would hold the port and answer requests.
 """
 
 from __future__ import annotations
@@ -169,8 +170,8 @@ class Supervisor:
         """Adopt the program that a killed agent has left running, if command and version match.
 
         Args:
-            leased: Whether the node has a lease. It may have expired meanwhile, so the program is
-                then stopped until the node operates again.
+            leased: Whether the node has a lease. The lease may have expired while no agent ran, so
+                the adopted program is then stopped until the node may serve again.
 
         Raises:
             PeerUpgradeError: The installed version cannot be read.
@@ -357,7 +358,11 @@ class Supervisor:
         return (self._in_turn and status.state is NodeState.AWAY) or self._goes_on()
 
     def _goes_on(self) -> bool:
-        """True if the running program keeps serving while its node is being upgraded."""
+        """True if the running program may keep serving while its node is being upgraded.
+
+        That is possible only if the agent owns the program's listening sockets, and the acting
+        version has not changed.
+        """
         program = self._run or self._adopted
         listens = program is not None and bool(program.sockets and self._settings.run_listen)
         status = self._node.status()
@@ -367,7 +372,10 @@ class Supervisor:
         return listens and self._told == self._node.acting and is_kept
 
     def _keeps_sockets(self) -> bool:
-        """True if the sockets stay open while no program runs, so that clients wait for one."""
+        """True if the agent keeps the program's listening sockets open while the program is down.
+
+        Clients then wait for the program to start, instead of being refused.
+        """
         if self._over or not self._settings.run_listen:
             return False
         return bool(self._stops_wanted) or self._may_run() or self._node.status().keeps_program
@@ -487,9 +495,10 @@ class Supervisor:
             self._check()
 
     async def _until_ended(self, run: ProgramRun) -> None:
-        """Wait until this run of the program exits or is replaced, and stop it when it may not run.
+        """Wait until this run of the program exits or is replaced by a new release.
 
-        If it cannot be stopped, keep watching it until the agent ends.
+        If the node may no longer serve, stop the program. If that fails, keep watching the program
+        until the agent ends.
         """
         while self._run is run:
             await self._waiters.until(
@@ -513,7 +522,10 @@ class Supervisor:
         return None
 
     async def _exited(self, run: ProgramRun) -> None:
-        """Clean up after the program exited by itself; report a crash unless it was drained."""
+        """Clean up after the program exited by itself, and report that as a crash.
+
+        The exit is not a crash if an upgrade had already taken the node out of service.
+        """
         how = await run.clean_up(self._starter.stop_signal, self._settings.run_stop_s)
         if self._node.is_drained:  # draining may make a program exit
             self._stopped_with(how)
@@ -535,4 +547,4 @@ class Supervisor:
 
 
 def _verify_nothing(_context: TurnContext) -> None:
-    """Do nothing, as the verify step of an agent whose settings define none."""
+    """Do nothing; this is the verify step of an upgrade if the settings define no other."""

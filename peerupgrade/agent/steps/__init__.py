@@ -116,7 +116,10 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
 
 
 def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
-    """Combine several prepare steps into one that runs them in order and joins their notes."""
+    """Combine several prepare steps of an upgrade into one step that runs them in order.
+
+    The combined step returns their status messages, joined by semicolons.
+    """
 
     async def run(context: TurnContext) -> str:
         notes = [await call(step, context) for step in steps]

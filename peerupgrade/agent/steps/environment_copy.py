@@ -31,9 +31,9 @@ class EnvironmentCopy:
 
         Args:
             package: The package as `NAME==VERSION`.
-            since: The list of packages that are installed now. It must equal what the installation
-                left, because others may use the environment, too. Pass None if the installation did
-                not finish.
+            since: The list of packages that are installed now. If it differs from the list saved
+                after the installation, the result is False, because a restore would undo later
+                changes. Pass None to skip this comparison, if the installation did not finish.
         """
         label, left = self._copy / "package", self._copy / "left"
         if not label.exists() or bounded.file_text(label) != package:
@@ -41,7 +41,11 @@ class EnvironmentCopy:
         return since is None or (left.exists() and bounded.file_text(left) == since)
 
     def installed(self, packages: str) -> None:
-        """Save the list of packages after an installation, so that `has` notices later changes."""
+        """Save the list of packages that the virtual environment has after an installation.
+
+        If the list differs later, the backup is not restored, because that would undo other
+        changes.
+        """
         (self._copy / "left").write_text(packages, encoding="utf-8")
 
     def take(self, package: str) -> None:
@@ -89,7 +93,7 @@ class EnvironmentCopy:
 
 
 def _link(source: str, target: str) -> None:
-    """Link a file, or copy it where the file system has no links."""
+    """Make `target` a hard link to `source`, or a copy if the file system cannot link it."""
     try:
         os.link(source, target, follow_symlinks=False)
     except OSError:

@@ -107,8 +107,8 @@ class Kubernetes:
     async def prepare(self, context: TurnContext) -> str | None:
         """Before a rollback, check that the StatefulSet's template has the requested version.
 
-        So a mistyped version changes nothing. An upgrade is not checked here, because it may be
-        prepared long before its manifest is applied.
+        A mistyped version thus fails before anything has changed. The template is not checked for
+        an upgrade, because an upgrade may be prepared long before its manifest is applied.
 
         Raises:
             ConfigError: The template has another version.
@@ -218,9 +218,9 @@ class Kubernetes:
             await asyncio.sleep(_POLL_S)
 
     async def is_done(self, context: TurnContext) -> bool:
-        """Return True if an interrupted upgrade step has already replaced the pod.
+        """After an interruption of an upgrade step, return True if the pod was already replaced.
 
-        After False, the step runs again.
+        If the result is False, the agent runs the step again.
         """
         if context.step == "drain" and not context.task:
             return _keeps_version(await self._pod(context), context.version)
@@ -271,13 +271,19 @@ class Kubernetes:
         return await self._ask(context, lambda client: client.get(StatefulSet, name))
 
     async def _evict(self, context: TurnContext, uid: str | None) -> None:
-        """Evict the pod if it has this UID, and wait while the disruption budget is spent."""
+        """Ask Kubernetes to evict the agent's pod, provided that the pod has this UID.
+
+        The request is repeated for as long as the pod's disruption budget forbids the eviction.
+        """
         from lightkube import ApiError
         from lightkube.models.meta_v1 import DeleteOptions, ObjectMeta, Preconditions, Status
         from lightkube.resources.core_v1 import PodEviction
 
         class Eviction(PodEviction):
-            """An eviction request plus the fields of its answer, which can fail with status 201."""
+            """The request to evict a pod, extended by the fields of the API server's answer.
+
+            The fields are needed because the answer can report a failure despite HTTP status 201.
+            """
 
             status: str | None = None
             code: int | None = None
@@ -297,7 +303,10 @@ class Kubernetes:
             await self._ask(context, evict)
 
     async def _ask(self, context: TurnContext, call: Callable[[AsyncClient], Awaitable[_T]]) -> _T:
-        """Call the API server, and repeat that while it cannot answer or the budget is spent.
+        """Send a request to the Kubernetes API server with `call`, and return the answer.
+
+        The request is repeated while the server cannot answer, or while the pod's disruption budget
+        forbids an eviction.
 
         Raises:
             _GoneError: The requested object does not exist.
@@ -392,7 +401,7 @@ def _is_same(label: str, version: str) -> bool:
 
 
 def _keeps_version(pod: Pod, version: str) -> bool:
-    """Return whether the pod has the version, and is not about to be replaced."""
+    """True if the pod's label shows this version, and the pod is not being deleted."""
     metadata = _metadata(pod)
     label = (metadata.labels or {}).get(_VERSION, "")
     return _is_same(label, version) and not metadata.deletionTimestamp
@@ -426,7 +435,7 @@ def _task_mark(pod: Pod) -> Path:
 
 
 def _metadata(resource: Pod | StatefulSet | PodTemplateSpec) -> ObjectMeta:
-    """Return the metadata, which the API server always sends."""
+    """Return the metadata of a Kubernetes object, which the API server always includes."""
     assert resource.metadata is not None
     return resource.metadata
 

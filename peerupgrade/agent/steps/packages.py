@@ -24,7 +24,7 @@ def package_version(package: str, path: Sequence[str] | None = None) -> str | No
         path: The directories to search. The default is `sys.path`.
 
     Raises:
-        ConfigError: Several versions are installed, and none is recognizable as a leftover.
+        ConfigError: Several versions are installed, and it is unclear which one is current.
     """
     name, _, _ = package.partition("[")
     packages = list(installed_packages(path, name.strip()))

@@ -130,7 +130,10 @@ class Pip:
         return f"{wanted} in {self._venv}"
 
     async def is_done(self, context: TurnContext) -> bool:
-        """Tell whether the installation was completed; undo it if it was interrupted."""
+        """After an interruption of the install step, return True if the new version is installed.
+
+        If pip itself did not finish, the previous version is restored, and the result is False.
+        """
         await self._restore()
         return not self._marker.exists() and self._has(context.version)
 
@@ -198,7 +201,7 @@ def _check_room(wheels: Path) -> None:
 
 
 def _write(path: Path, text: str) -> None:
-    """Write atomically and durably, because the power may fail while pip runs."""
+    """Write a text file atomically and durably, because the power may fail while pip runs."""
     new = path.with_suffix(".new")
     with new.open("w", encoding="utf-8") as file:
         file.write(text)

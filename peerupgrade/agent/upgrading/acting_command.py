@@ -11,7 +11,10 @@ from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 
 class ActingCommand:
-    """A callback for `on_acting` that runs a command, and fails if the command does."""
+    """Runs the configured `on_acting_command` whenever the node switches its acting version.
+
+    An instance is registered as a callback of the node. The call fails if the command fails.
+    """
 
     def __init__(self, command: str, timeout_s: float) -> None:
         self._command = command
@@ -36,10 +39,11 @@ class ActingCommand:
         self._has_run = True
 
     def before(self, step: RunStep, acting: Callable[[], str | None]) -> RunStep:
-        """Wrap an upgrade step, so that `on_acting_command` has run at least once before it.
+        """Wrap an upgrade step, so that the command for a new acting version has run before it.
 
-        The step waits for the program, and the program may be waiting for what the command writes.
-        `acting` returns the acting version, which cannot change during the step.
+        That command is `on_acting_command`, and it is only run here if this agent has not run it
+        yet. The step waits for the program, which may itself be waiting for something that the
+        command writes. `acting` returns the acting version, which cannot change during the step.
         """
 
         async def run(context: TurnContext) -> str | None:

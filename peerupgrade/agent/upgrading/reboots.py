@@ -1,4 +1,4 @@
-"""Recognizes commands that reboot the machine, a shutdown that has begun, and a new start."""
+"""Detects whether a command reboots the machine, a shutdown has begun, or a reboot has happened."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _USERSPACE = "systemctl show --value --property=ActiveEnterTimestampMonotonic sy
 
 
 class Reboots(Enum):
-    """Whether a command that succeeds has asked for a reboot, as far as its text shows."""
+    """Whether a command requests a reboot when it succeeds, judged from the command's text."""
 
     NO = auto()
     PERHAPS = auto()
@@ -38,7 +38,7 @@ class Reboots(Enum):
 
 
 def reboots(command: str) -> Reboots:
-    """Look for a reboot in a command, and in the shell scripts that it runs."""
+    """Return whether a command reboots the machine, judged from its text and its scripts."""
     reboot_calls = [
         call for call in calls(shlex.split(command)) if _REBOOT.match(" ".join(call.argv))
     ]

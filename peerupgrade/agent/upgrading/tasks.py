@@ -1,11 +1,11 @@
-"""Tasks that all nodes run one after the other: a restart, or a command of the settings.
+"""Runs tasks, such as a restart or a configured command, on one node after the other.
 
-Theory of operation: a task takes the place of the restart step. Its command may end together with
-the machine, as a reboot does. So the agent notes when the machine has started, and the next agent
-finds out whether it has started again. The usual commands for a reboot only request it, and
-return at once. If the node then returned to service, the next one would go down together with it.
-So it stays out of service until the machine goes down if the task is declared to reboot, if its
-text shows that, or if the system says that it is shutting down.
+Theory of operation: a task runs like a node's upgrade, in place of the restart step. Its command
+may reboot the machine, which ends the agent. So the agent first notes the current boot, and the
+next agent compares that with its own. The usual commands for a reboot only request it, and return
+at once. If the node then returned to service, the next node would go down together with it. So the
+node stays out of service until its machine goes down, in three cases: the task is declared to
+reboot, its command visibly does, or the system says that it is shutting down.
 """
 
 from __future__ import annotations
@@ -72,7 +72,10 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
 
 
 async def _run_task(settings: AgentSettings, context: TurnContext) -> str:
-    """Run the command of a task. After a reboot this never returns: the next agent continues."""
+    """Run the configured command of a task that all nodes run in turn; return a status message.
+
+    If the command reboots the machine, this never returns, and the next agent completes the step.
+    """
     where, command = f"task_commands.{context.task}", settings.task_commands[context.task]
     limit_s = settings.step_timeout_s
     expected = Reboots.YES

@@ -30,7 +30,8 @@ VersionText = Annotated[
 class Request(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Parameters of an endpoint: the query of a GET, the JSON body of a POST.
 
-    Defaults are not sent, so an older node only refuses parameters that are used.
+    A client leaves out parameters that have their default value. So a node of an older release,
+    which refuses unknown parameters, accepts a request unless it really uses a newer one.
     """
 
     def __post_init__(self) -> None:
@@ -135,7 +136,10 @@ def iso_time(at_ms: int) -> str:
 
 @cache
 def _times(kind: type[Response]) -> tuple[str, ...]:
-    """Return the fields of a response type that hold a time, which have a twin ending in `_ms`."""
+    """Return the names of a response type's fields that hold a time as ISO 8601 text.
+
+    They are recognized by a second field with the same name followed by `_ms`.
+    """
     names = kind.__struct_fields__
     return tuple(name for name in names if f"{name}_ms" in names)
 

@@ -1,4 +1,4 @@
-"""The state of the whole cluster, as live pages follow it."""
+"""The updates that a node sends to the live page in a browser: the state of the whole cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ class Concern(Response, frozen=True, kw_only=True):
     """A reason why an upgrade has not finished, merged for all nodes to which it applies.
 
     Attributes:
-        code, evidence, remedy, in_progress, urgent: The same as in `Blocker`.
+        code: The kind of reason.
+        evidence: What was observed.
+        remedy: What to do about it.
+        in_progress: Whether the cluster is working on it, and needs no operator.
+        urgent: Whether something has gone wrong, and an operator must act.
         subjects: The names of the affected nodes, if there are any.
         actions: The commands in the remedy that the live page can run.
     """

@@ -1,4 +1,4 @@
-"""Responses about shared data, and about functions such as migrations that run once (hooks)."""
+"""Responses about the conversion of shared data, and about run-once functions like migrations."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ class CollectionRehearsal(Response, frozen=True, kw_only=True):
         sampled: The number of records that were tried.
         converted, failed: The counts within the sample; `failures` lists some of the failed
             records.
-        reversible: Whether every format in between has a downgrade.
+        reversible: Whether the records can be converted back to their present formats.
         unkept: The fields that are lost when a node with the older format writes the record.
         before_bytes, after_bytes: The size of the converted records before and after the
             conversion.

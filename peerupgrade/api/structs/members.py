@@ -35,9 +35,11 @@ class Member(Reachability, frozen=True, kw_only=True):
         source: Where the versions come from: `store` or `gossip`.
         state: The worst known state: `failed`, `suspected`, `standby`, `away`, `unhealthy` or
             `drained`; otherwise `serving`.
-        membership: `serving`, `standby` (a member that may not operate yet) or `away`.
+        membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
+            being upgraded).
         operating: The version that it behaves as.
-        operating_revision: The revision of the cluster record that it has confirmed.
+        operating_revision: The number of the newest change to the cluster's state that it has
+            confirmed.
         callback_failure: Why it could not switch to the acting version, or empty.
         drained: Whether it has stopped taking new work.
         has_slot: Whether a rollout or a script may take it down now.
@@ -108,7 +110,7 @@ class Members(Freshness, frozen=True, kw_only=True):
 
 
 class GossipNode(Reachability, frozen=True, kw_only=True):
-    """A node as it describes itself in gossip packets; the fields mean the same as in `Member`."""
+    """A node's name, versions and state, as it announces them directly to other nodes (gossip)."""
 
     name: str = ""
     incarnation: int = 0

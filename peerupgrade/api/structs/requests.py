@@ -88,8 +88,9 @@ class NewerRecord(Request, frozen=True, kw_only=True):
     """A request for the acting version, which can wait until the state of the cluster changes.
 
     Attributes:
-        wait: The revision that the caller knows. The response is sent once there is a newer one, or
-            after `timeout_s`. Without it, the response is sent immediately.
+        wait: The `revision` of the previous response, a number that grows with each change. The
+            response is sent once there is a newer one, or after `timeout_s`. Without it, the
+            response is sent immediately.
         timeout_s: The maximum time to wait.
     """
 
@@ -244,10 +245,10 @@ class PlanUpgrade(Request, frozen=True, kw_only=True):
 
     Attributes:
         version: The version to install on every node.
-        lowest_supported: The oldest version that it supports. By default, nodes that have the
-            version report this.
+        lowest_supported: The oldest version that the new one supports. By default, nodes that have
+            the new version report this.
         skip: The names of nodes to leave out.
-        sample: The number of records to convert from each collection in the rehearsal.
+        sample: The number of records from each collection of shared data to convert as a trial.
         strategy: The options of the rollout.
     """
 
@@ -259,10 +260,11 @@ class PlanUpgrade(Request, frozen=True, kw_only=True):
 
 
 class StartUpgrade(Request, frozen=True, kw_only=True):
-    """A request to upgrade the nodes in turn; most fields mean the same as in `PlanUpgrade`.
+    """A request to start a rollout, which installs `version` on one node after the other.
 
     Attributes:
-        prepare_only: End once every node has prepared the version, and take none down.
+        prepare_only: End once every node has run the step `prepare`, such as a download, and take
+            no node down.
     """
 
     version: VersionText
@@ -349,8 +351,8 @@ class PlanDowngrade(Request, frozen=True, kw_only=True):
     Attributes:
         version: The acting version to return to.
         install: Also install that version on every node, one after the other.
-        skip: The names of nodes that keep their software, with `install`.
-        strategy: The options of this rollout, except those about a newer version.
+        skip: The names of nodes on which `install` installs nothing.
+        strategy: The options for installing it, such as how many nodes may be down at a time.
     """
 
     version: VersionText
@@ -360,7 +362,7 @@ class PlanDowngrade(Request, frozen=True, kw_only=True):
 
 
 class StartDowngrade(PlanDowngrade, frozen=True, kw_only=True):
-    """A request to return to an older version, with the fields of `PlanDowngrade` and an author."""
+    """A request to lower the acting version to `version`, and perhaps to install that release."""
 
     by: Line
     reason: Text = ""

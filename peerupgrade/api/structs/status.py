@@ -9,7 +9,7 @@ from peerupgrade.api.structs.conversion import CollectionProgress, StepProgress
 
 
 class Probe(Response, frozen=True, kw_only=True):
-    """A health check: the status of the response is 200 if it passes, else 503."""
+    """The answer of a liveness or readiness probe, with HTTP status 200 if it passes, else 503."""
 
     @property
     def passes(self) -> bool:
@@ -55,12 +55,13 @@ class NodeInfo(Response, frozen=True, kw_only=True):
     Attributes:
         operating: The version that the node behaves as; null while it is suspended (see `reason`).
         acting: The acting version in the newest cluster record that it knows.
-        revision: The revision of that record.
+        revision: The number of that record, which grows with each change to the cluster's state.
         epoch: The number of the node's term as master; 0 unless it is the master.
-        store_failure: Why the store's last response is missing, or empty.
-        quorum_lost: Whether too few lock servers answered.
+        store_failure: Why the last request to the store has failed, or empty.
+        quorum_lost: Whether too few of the servers that elect the master answered.
         callback_failure: Why the node's callbacks failed, or empty.
-        step_failure: Why a hook before the raise failed, or empty.
+        step_failure: The error of a function that must run before the acting version rises, or
+            empty.
         master_last_contact_s: The seconds since the last contact with a master; null if there was
             none.
     """
@@ -89,11 +90,13 @@ class Acting(Response, frozen=True, kw_only=True):
 
     Attributes:
         operating: The version that the program should behave as.
-        provisional: The next version, during the probation of a rollout. Behaviour that leaves
-            nothing behind may already follow this version.
+        provisional: The next version, while a rollout tries it out before the acting version rises.
+            The program may already use new behaviour that can be taken back, because it stores
+            nothing.
         settled: Whether every member has confirmed the acting version.
         data: All shared data is in the format of this version or newer.
-        revision: The value to pass as `wait` in the next request.
+        revision: A number that grows with each change. Pass it as `wait` in the next request, to
+            wait for a change.
     """
 
     acting: str | None = None
@@ -134,7 +137,7 @@ class Freeze(Response, frozen=True, kw_only=True):
 
 
 class Bake(Response, frozen=True, kw_only=True):
-    """The time for which all members must have `version` before it becomes the acting one."""
+    """A waiting period in which all members must run `version` before it becomes the acting one."""
 
     version: str = ""
     began_at: str | None = None
@@ -168,7 +171,8 @@ class RequestedDowngrade(Response, frozen=True, kw_only=True):
     """An operator's request to lower the acting version.
 
     Attributes:
-        started: Whether newer formats can no longer be written.
+        started: Whether the first phase has begun, in which the store refuses data in the formats
+            of newer versions.
     """
 
     version: str = ""
@@ -208,17 +212,19 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         master: The name of the master.
         epoch: The number of its term as master.
         acting: The version that the cluster behaves as.
-        raising_to: The next acting version, while a raise is in progress.
-        provisional: The next acting version, while its provisional behaviour is on.
+        raising_to: The next acting version, while the cluster is switching to it.
+        provisional: The next acting version, while its behaviour is on trial and can still be taken
+            back.
         settled: Whether every member has confirmed the acting version.
         data: All shared data is in the format of this version or newer.
         lowest_supported: The oldest version that every member supports.
         hold: The order that holds back the acting version, if any.
-        bake: The bake time of the next version, once it has begun.
+        bake: The period for which all nodes must run the next version before it becomes active,
+            once that period has begun.
         data_pause: The order that pauses the conversion of shared data, if any.
         freezes: The periods in which nothing is upgraded, sorted by their start.
         downgrades: The number of completed downgrades.
-        partitions: The number of partitions of the shared data.
+        partitions: The number of parts into which the shared data is split.
         repartition: The change of that number, while one is in progress.
     """
 
@@ -267,7 +273,7 @@ class Health(Response, frozen=True, kw_only=True):
 
 
 class DegradedMember(Response, frozen=True, kw_only=True):
-    """A member that does not serve; the fields are those of a member."""
+    """The name, state and health of a member that does not serve."""
 
     name: str = ""
     state: str = ""
@@ -278,16 +284,16 @@ class DegradedMember(Response, frozen=True, kw_only=True):
 
 
 class Cluster(ClusterRecord, frozen=True, kw_only=True):
-    """The cluster record, and a summary of members, data and blockers.
+    """The state of the cluster, with a summary of its members, its data and why an upgrade waits.
 
     Attributes:
         answered_by: The name of the answering node.
         verified: False if the store may have lost writes, until the members have checked it.
         member_count: The number of members; null if the store has never answered.
         degraded: The members that do not serve.
-        collections, steps: The progress of data conversions and of hooks; null if the store has
-            never answered.
-        blocker_count: The number of blockers that `/v1/why` lists.
+        collections, steps: The progress of data conversions, and of functions that run once, such
+            as migrations; null if the store has never answered.
+        blocker_count: The number of reasons why the upgrade has not finished.
     """
 
     answered_by: str = ""
@@ -377,14 +383,15 @@ class SlowMember(Response, frozen=True, kw_only=True):
 class Raise(Response, frozen=True, kw_only=True):
     """The timings of one rise of the acting version.
 
-    They are milliseconds on the master's clock, from the moment at which the cluster was closed to
-    the old release (the floor).
+    They are milliseconds on the master's clock. They count from the first step of the rise, in
+    which the master closes the cluster to the old release.
 
     Attributes:
         before, version: The acting version before and after the raise.
         at: When the cluster was closed to the old release.
         nodes: The number of members that have confirmed the version.
-        acknowledged_ms: When members acknowledged the floor; only a sample in a large cluster.
+        acknowledged_ms: When members acknowledged that first step; only a sample in a large
+            cluster.
         raised_ms: When the acting version rose.
         persisted_ms: When members had the new version on disk.
         switched_ms: When members began to operate at it.
@@ -447,7 +454,7 @@ class Event(Response, frozen=True, kw_only=True):
     """Something that happened on a node, as listed in its event stream.
 
     Attributes:
-        revision: The revision of the newest cluster record that the node knew.
+        revision: The number of the newest change to the cluster's state that the node knew.
     """
 
     at: str | None = None
@@ -485,8 +492,8 @@ class Notified(Response, frozen=True, kw_only=True):
     """The result of sending a test notification.
 
     Attributes:
-        receivers: For the setting of each receiver, why it has refused the message; empty if it has
-            accepted it.
+        receivers: The error of each receiver, by the name of its setting, such as `notify_url`. It
+            is empty if the receiver has accepted the message.
     """
 
     receivers: dict[str, str] = field(default_factory=dict)

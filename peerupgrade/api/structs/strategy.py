@@ -1,4 +1,7 @@
-"""Strategy options of a rollout, derived from `core.model.rollout_options`."""
+"""The options of a rollout, such as how many nodes may be down, as types of the HTTP API.
+
+They are generated from the declarations in `core.model.rollout_options`.
+"""
 
 from __future__ import annotations
 

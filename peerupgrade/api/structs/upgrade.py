@@ -17,8 +17,9 @@ class RolloutMember(Response, frozen=True, kw_only=True):
         membership: `serving`, `standby` or `away`.
         reachable: False if gossip cannot reach the node; null if that is unknown.
         state: `waiting`, `in_progress`, `done` or `skipped`.
-        step, step_state, attempt, note: The progress of its upgrade, or of the step `prepare` while
-            it waits; null before that.
+        step, step_state, attempt, note: The current step of its upgrade, with that step's state,
+            attempt and message. While the node waits, they describe the step `prepare`. They are
+            null or empty before any step has begun.
     """
 
     name: str = ""
@@ -46,7 +47,8 @@ class Rollout(Response, frozen=True, kw_only=True):
         rollback: Whether all upgraded nodes are rolled back.
         cause: Why they are rolled back, if no operator requested it.
         rolling_back: The nodes that are rolled back because they became unhealthy.
-        prepare_only: Whether the rollout ends once every node has prepared the version.
+        prepare_only: Whether the rollout ends once every node has run the step `prepare`, such as a
+            download.
         task: What every node runs instead of an upgrade; empty if `version` is installed.
         downgrade: Whether `version` is older than what the nodes have.
         done, total: The number of finished nodes, and of all nodes.
@@ -103,7 +105,9 @@ class EndedRollout(Response, frozen=True, kw_only=True):
 
 
 class Upgrade(Freshness, frozen=True, kw_only=True):
-    """The rollout or task in progress, and the last ones that ended, if any.
+    """The rollout in progress, and the last upgrade and the last task that ended, if any.
+
+    A rollout upgrades one node after the other, or runs a task on each, such as a restart.
 
     Attributes:
         switch_pending: Whether the acting version is about to rise, or a node has not confirmed it
@@ -188,8 +192,9 @@ class Batch(Response, frozen=True, kw_only=True):
     """Nodes in an upgrade plan that are down together, if all upgrades take equally long.
 
     Attributes:
-        after: What the batch waits for: a free `place`, `all` earlier nodes, or `resume` by an
-            operator.
+        after: What the batch waits for. With `place`, it starts as soon as fewer nodes are down
+            than allowed; with `all`, once all earlier nodes are back; with `resume`, once an
+            operator resumes the rollout.
         starts_at: The estimated start.
     """
 
@@ -216,8 +221,9 @@ class IntermediateVersion(Response, frozen=True, kw_only=True):
     """A version that the cluster must be upgraded to first, before the planned one.
 
     Attributes:
-        exists: False if no version can be both old and new enough.
-        at_least, below: The range of suitable versions.
+        exists: False if no version is suitable, because the range from `at_least` to `below` is
+            empty.
+        at_least, below: A suitable version is at least `at_least`, and older than `below`.
         must_support: The oldest version in use, which the intermediate version must support.
     """
 
@@ -259,7 +265,8 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
 
     Attributes:
         ok: Whether the upgrade could finish; otherwise see `blockers`.
-        intermediate: The version that must come first; null if none must.
+        intermediate: The version that the cluster must be upgraded to first; null if none is
+            needed.
         order: The nodes to upgrade, first to last.
         batches: The same nodes, grouped by when they are down.
         starts_at: The earliest start; null if there is nothing to do.
@@ -267,7 +274,7 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         duration_s: The estimated duration of the whole rollout.
         done: The nodes that already have the version.
         skipped: The nodes that are left out.
-        no_rehearsal: Why the conversion was not rehearsed, or empty.
+        no_rehearsal: Why no sample of the shared data was converted as a trial, or empty.
         blockers: The reasons why this upgrade could not finish.
         current_blockers: The reasons why the upgrade in progress has not finished.
     """
@@ -333,7 +340,7 @@ class Admission(Response, frozen=True, kw_only=True):
 
     Attributes:
         membership: The state that the node would get; null if it would be refused.
-        rule: The rule that would keep it from serving.
+        rule: The id of the rule by which the node would be refused or could not serve yet.
     """
 
     membership: str | None = None

@@ -63,9 +63,9 @@ async def take_slot(
 ) -> None:
     """Request permission to take a node down.
 
-    This keeps two scripts from taking down two nodes at the same time. The slot
-    remains after the command ends, and the same operator gets it again when asking
-    again. Nodes that are down for other reasons count towards the budget.
+    This keeps two scripts from taking down two nodes at the same time. The permission, called a
+    slot, lasts until it is returned. If the same operator asks again, it is granted again. Nodes
+    that are down for other reasons count towards the budget.
 
     Examples:
         peerupgrade slot take n3 --wait
@@ -90,7 +90,7 @@ async def return_slot(
     by: By = None,
     target: Target = DEFAULT,
 ) -> None:
-    """Return the slot of a node.
+    """Return the slot of a node: the permission to take it down.
 
     This is refused until the node, or the program that its agent checks, was down and
     is up again.

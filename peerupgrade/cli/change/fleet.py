@@ -35,8 +35,8 @@ async def start(
 ) -> int:
     """Upgrade one cluster after the other, and stop at the first that needs you.
 
-    Each cluster is upgraded as with `upgrade start`, and must run the version for a while
-    before the next one follows. Repeat the command after an interruption: it continues where
+    Each cluster is upgraded node by node, as with `upgrade start`, and must run the version for a
+    while before the next one follows. Repeat the command after an interruption: it continues where
     it stopped.
 
     Examples:

@@ -40,7 +40,8 @@ async def hold(
 ) -> None:
     """Hold back the acting version; software can still be installed.
 
-    The hold is acknowledged once no failover of the store can lose it.
+    The acting version does not rise until `peerupgrade release`, or until the time given with --for
+    is over. The command succeeds only once no failover of the store can lose this order.
 
     Examples:
         peerupgrade hold --reason "month-end closing" --for 2h
@@ -57,7 +58,7 @@ async def hold(
 
 @command("release", responds="release")
 async def release(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
-    """Release the hold, so that the acting version can rise.
+    """Let the acting version rise again after `peerupgrade hold`.
 
     Examples:
         peerupgrade release
@@ -71,8 +72,9 @@ async def release(*, reason: NotedReason = "", by: By = None, target: Target = D
 async def end_bake(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
     """End the bake time, so that the next version becomes active now.
 
-    The previous release can no longer be deployed afterwards. `peerupgrade status` shows
-    how much of the time that the setting bake_s asks for is left.
+    The bake time (the setting bake_s) is how long all nodes must run a new release before the
+    acting version rises. `peerupgrade status` shows how much is left. The previous release can no
+    longer be deployed afterwards.
 
     Examples:
         peerupgrade bake end --reason "the release is fine"
@@ -105,7 +107,7 @@ async def add_freeze(
 
 @command("freeze list", responds="cluster")
 async def list_freezes(*, target: Target = DEFAULT) -> None:
-    """List the freezes.
+    """List the freezes: periods in which nothing is upgraded.
 
     Examples:
         peerupgrade freeze list
@@ -118,7 +120,7 @@ async def list_freezes(*, target: Target = DEFAULT) -> None:
 async def remove_freeze(
     period: _Period, /, *, reason: NotedReason = "", by: By = None, target: Target = DEFAULT
 ) -> None:
-    """Remove a freeze.
+    """Remove a freeze: a period in which nothing is upgraded.
 
     Examples:
         peerupgrade freeze remove 2026-12-20..2027-01-04

@@ -13,6 +13,9 @@ from peerupgrade.cli.terminal.values import plain
 async def show(*, target: Target = DEFAULT) -> None:
     """Show the master and its epoch.
 
+    The master is the node that makes the decisions. The epoch is a number that grows with each new
+    master.
+
     Examples:
         peerupgrade master show
     """

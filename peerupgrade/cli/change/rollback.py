@@ -50,14 +50,14 @@ async def rollback(
 ) -> int:
     """Return to an older version, even after the upgrade is complete.
 
-    It first shows what it would do, or everything that forbids it, each with a remedy.
-    Nothing changes before every node has prepared the older version. Then all nodes
-    behave as that version at once, and get it installed one after the other, with the
-    same care and the same options as in an upgrade, also during a freeze. `peerupgrade
-    upgrade pause`, `skip`, `retry`, `abort` and `status` control it.
+    It first shows what it would do, or everything that forbids it, each with a remedy. Nothing
+    changes before every node has prepared the older version, for example by downloading it. Then
+    all nodes behave as that version at once, and get it installed one after the other, with the
+    same care and the same options as in an upgrade, also during a freeze. `peerupgrade upgrade
+    pause`, `skip`, `retry`, `abort` and `status` control it.
 
-    The exit code is 5 if something forbids it. With --wait it is that of `upgrade start
-    --wait`.
+    The exit code is 5 if something forbids it. With --wait it is 0 once the nodes have the version,
+    and 5 if the rollout pauses, is aborted or outlasts --timeout.
 
     Examples:
         peerupgrade rollback

@@ -1,9 +1,9 @@
-"""What `--wait` waits for, and whether it has happened.
+"""Decides whether the rollout that a command with `--wait` follows has succeeded or failed.
 
 Theory of operation: pipelines take exit code 0 as permission for their next stage. So a command
-remembers which rollout it has started or joined, and in which direction it should go. Whatever
-others do to that rollout meanwhile, only its end as asked for counts, and only once every node has
-confirmed the acting version that follows from it.
+remembers which rollout it has started or joined, and whether that should upgrade the nodes or roll
+them back. The command succeeds only if the rollout ends in that way, whatever other operators do
+meanwhile, and only once every node has confirmed the resulting acting version.
 """
 
 from __future__ import annotations
@@ -34,15 +34,16 @@ class Goal:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The outcome of `--wait`: `failure` says why the goal was missed, or is "" on success."""
+    """Whether the rollout that `--wait` followed has succeeded: `failure` is "", or the reason."""
 
     failure: str = ""
 
 
 def goal_of(upgrade: Upgrade) -> Goal:
-    """Return what `--wait` should wait for: the rollout in this response, or else the last.
+    """Return the rollout that `--wait` should follow: the running one, or else the last.
 
-    A running rollout is expected to keep its direction, forward or back.
+    If the running rollout is rolling back, the goal is the end of that rollback. Otherwise a
+    rollback counts as a failure.
     """
     if upgrade.rollout is not None:
         return Goal(upgrade.rollout.id, upgrade.rollout.rollback)
@@ -82,9 +83,10 @@ def _why_missed(goal: Goal, ended: EndedRollout) -> str:
 
 
 def _why_unconfirmed(upgrade: Upgrade) -> Verdict | None:
-    """Return a failure if an urgent problem keeps nodes from switching after a rollout.
+    """Return a failure if a rollout has ended, but nodes cannot switch to its version.
 
-    Return None while the switch is only slow, or the problem is too recent to count.
+    Only an urgent problem that has lasted for a while counts. Without one, return None, so that
+    `--wait` keeps waiting.
     """
     before_ms = (upgrade.now_ms or 0) - _RECOVERS_WITHIN_MS
     for blocker in upgrade.blockers:
@@ -95,7 +97,11 @@ def _why_unconfirmed(upgrade: Upgrade) -> Verdict | None:
 
 
 def is_doing_it(rollout: Rollout, version: str, left_out: Collection[str]) -> bool:
-    """True if a rollout brings this version to every node that the caller does not leave out."""
+    """True if a running rollout already does what a command asks: install `version`.
+
+    The rollout must not be aborted or rolling back. It may skip only the nodes in `left_out`, and
+    those that have failed.
+    """
     if rollout.version != version or rollout.task or rollout.rollback or rollout.aborted:
         return False
     skipped = {member.name for member in rollout.members if member.state == "skipped"}

@@ -71,6 +71,9 @@ async def retry(
 ) -> None:
     """Convert parked records again, for example after the codec was fixed.
 
+    A record of shared data is parked if its conversion to a new format has failed. The codec is the
+    function of your program that converts it.
+
     Examples:
         peerupgrade data retry notes
     """
@@ -83,7 +86,8 @@ async def skip(
 ) -> None:
     """Set parked records aside, unconverted; programs no longer see them.
 
-    They are kept in the store, in the hash `skipped:COLLECTION` of the cluster.
+    A record of shared data is parked if its conversion to a new format has failed. Skipped records
+    are kept in the store, in the hash `skipped:COLLECTION` of the cluster.
 
     Examples:
         peerupgrade data skip notes monday
@@ -96,6 +100,8 @@ async def delete(
     collection: _Collection, key: _Key = "", *, by: By = None, target: Target = DEFAULT
 ) -> None:
     """Delete parked records permanently.
+
+    A record of shared data is parked if its conversion to a new format has failed.
 
     Examples:
         peerupgrade data delete notes monday
@@ -118,8 +124,9 @@ async def repartition(
 ) -> None:
     """Move the shared data to another number of partitions, while programs use it.
 
-    Writes wait for a moment when the move begins. It cannot be cancelled, but you
-    can give another number afterwards. See `peerupgrade guide store`.
+    Partitions are the parts into which the data is split, so that several servers can hold it.
+    Writes wait for a moment when the move begins. The move cannot be cancelled, but you can give
+    another number afterwards. See `peerupgrade guide store`.
 
     Examples:
         peerupgrade data repartition 16 --wait

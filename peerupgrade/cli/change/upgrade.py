@@ -167,7 +167,8 @@ class Control(Target):
     ) -> int | None:
         """With `--wait`, follow the existing rollout if a refused command asked for the same one.
 
-        This lets a pipeline run the same command again. `rule` is the reason of the refusal.
+        This lets a pipeline repeat a command such as `upgrade start --wait`, although the cluster
+        refuses to start the same rollout twice. `rule` is the id of the reason for the refusal.
 
         Returns:
             The exit code, or None if the refusal stands.
@@ -190,9 +191,11 @@ class Control(Target):
         send: Callable[..., Awaitable[Upgrade]],
         result: str,
     ) -> int:
-        """Send a command for each named node in turn, then report or wait as `finish` does.
+        """Send a request for each named node, print the results, and return the exit code.
 
-        A refusal stops the loop. `result` is printed after each name, such as "is skipped".
+        `result` is the text printed after each name, such as "is skipped". If a request is refused,
+        the error is raised and no further one is sent. With `--wait`, the method then follows the
+        rollout to its end, and the exit code says whether it has succeeded.
         """
         *others, last = dict.fromkeys(names)
         for name in others:
@@ -318,8 +321,9 @@ async def change(
 async def status(*, wait: _Wait = False, timeout: _Timeout = None, target: Target = DEFAULT) -> int:
     """Show the progress of the rollout and the current step of each node.
 
-    With --wait the exit code is that of `upgrade start --wait`, for the rollout or
-    task that is running or has ended last. After a rollback it is 5.
+    With --wait the command follows the rollout or task that is running or has ended last. The exit
+    code is 0 if that succeeds, and 5 if it pauses, is aborted or rolled back, leaves out every
+    node, or outlasts --timeout.
 
     Examples:
         peerupgrade upgrade status
@@ -337,7 +341,7 @@ async def status(*, wait: _Wait = False, timeout: _Timeout = None, target: Targe
 async def pause(*, reason: Reason = NO_REASON, by: By = None, target: Target = DEFAULT) -> None:
     """Pause the rollout; node upgrades that have started are finished.
 
-    The exit code is also 0 if there is none: then no node is taken down either.
+    The exit code is also 0 if no rollout is under way, because then no node is taken down either.
 
     Examples:
         peerupgrade upgrade pause --reason "looking at n2"
@@ -498,8 +502,9 @@ async def _goal_of_repeated(
 ) -> tuple[Goal, Upgrade] | None:
     """Find the running or finished rollout that a refused `upgrade start` asked for again.
 
-    Return what `--wait` should wait for and the state of the upgrade, or None if the command asked
-    for something else. `rule` is the reason of the refusal.
+    Return what `--wait` should wait for, and the current state of the upgrade. Return None if the
+    command asked for another rollout, or was refused for another reason. `rule` is the id of the
+    reason for the refusal.
     """
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
         return None
@@ -563,7 +568,7 @@ def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
 
 
 def _health_text(health: Health | None, now_ms: int | None) -> str:
-    """Describe a program that is not healthy."""
+    """Describe the state of an unhealthy program and its duration; "" if healthy or not probed."""
     if health is None or health.state == "healthy":
         return ""
     since = f" for {age(health.since_ms, now_ms)}" if health.since_ms else ""

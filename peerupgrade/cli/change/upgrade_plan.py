@@ -54,10 +54,10 @@ async def plan(
 ) -> int:
     """Show what an upgrade would do and what blocks it; changes nothing.
 
-    The options are those of `upgrade start`. The plan shows the order and batches of
-    the nodes, the next window, blockers, hooks, and the estimated duration. The
-    conversion is rehearsed if the answering node has the codecs. Exit code: 0 if the
-    upgrade can start, 5 if something blocks it.
+    The options are those of `upgrade start`. The plan shows the order and batches of the nodes, the
+    next window, blockers, hooks, and the estimated duration. If the answering node can convert
+    shared data, it converts a sample as a trial. Exit code: 0 if the upgrade can start, 5 if
+    something blocks it.
 
     A batch contains the nodes that are down together if all node upgrades take
     equally long. In practice the next node starts as soon as one is back.
@@ -242,8 +242,9 @@ async def rehearse(
 ) -> int:
     """Convert a sample of the live records and back, without writing anything.
 
-    Ask a node that embeds the codecs and has the version installed. The estimated
-    time is that of one node at full pace. Exit code: 5 if a record fails.
+    Ask a node that has the version installed, and is embedded in a program with the codecs (the
+    functions that convert records). The estimated time is that of one node at full pace. Exit code:
+    5 if a record fails.
 
     Examples:
         peerupgrade upgrade rehearse 2.0 --node app-1

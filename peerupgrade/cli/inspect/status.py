@@ -139,8 +139,9 @@ async def history(
 async def raises(*, picture: PictureFile = None, target: Target = DEFAULT) -> None:
     """Show how long each part of the latest raises took, and draw one.
 
-    FLOOR is the time until every member had acknowledged the raise, RAISED until the
-    acting version rose, and SETTLED until every member had confirmed it.
+    A raise is the change of the acting version to a newer one. FLOOR is the time until every member
+    had acknowledged that it is coming, RAISED until the acting version rose, and SETTLED until
+    every member had confirmed it.
 
     Examples:
         peerupgrade raises --picture raise.svg

@@ -24,8 +24,8 @@ async def can_deploy(
 ) -> int:
     """Check whether a node with this version would be admitted and would serve.
 
-    The rules are those of admission. Exit code: 0 if a new node would be admitted, 5
-    if not.
+    The answer follows the rules by which the cluster admits a node that starts. Exit code: 0 if a
+    new node would be admitted, 5 if not.
 
     Examples:
         peerupgrade can-deploy 2.0 --lowest-supported 1.0

@@ -154,9 +154,10 @@ def choose(target: AskedNode) -> ChosenNode:
 
 @cache
 def visit(store: str, cluster: str) -> "Visitor":
-    """Start a helper in this process that answers from the store in place of a node (`--store`).
+    """Start and return a helper that answers commands from the store, without any node.
 
-    There is one for each store and cluster, and it ends with the process.
+    Commands use it if they are given `--store`. There is one helper for each store and cluster. It
+    runs in a thread, and ends with the process.
     """
     from peerupgrade.runtime.visitor import Visitor  # other commands need not load the runtime
 
@@ -177,7 +178,10 @@ def _client(running: Running, token: str = "") -> Client:
 
 
 def _match(running: list[Running], target: AskedNode) -> Running:
-    """Return a running node that matches the options; any can answer for its cluster."""
+    """Choose one of the running nodes that match the options, to send the request to.
+
+    It does not matter which one, because every node answers for its whole cluster.
+    """
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",

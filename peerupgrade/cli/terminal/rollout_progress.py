@@ -28,9 +28,9 @@ async def headline_text(
 ) -> str:
     """Return the `state` line of a status screen, which says whether an operator must act.
 
-    Outside of an upgrade, a stopped node is not a blocker, so the members are fetched if there are
-    no blockers. With `brief`, a long error is only named, because the screen lists the blockers
-    below.
+    `blockers` are the reasons why an upgrade waits. If there are none, the members are fetched, so
+    that the line can still name a stopped node. With `brief`, a long error is replaced by its kind
+    and "see below", because the screen lists it in full further down.
     """
     members = (await client.members()).members if blockers == () else ()
     headline = make_headline(blockers, upgrade.rollout, members, upgrade.now_ms)
@@ -120,7 +120,10 @@ class Delays:
         self._reports: dict[tuple[str, tuple[str, ...]], int] = {}
 
     def lasting(self, upgrade: Upgrade) -> list[str]:
-        """Return a line for each reason why the rollout waits, once two polls in a row show it."""
+        """Return a line for each reason why the rollout waits that has just proved to last.
+
+        A reason is returned only once, when two polls in a row have shown it.
+        """
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
         concerns = {

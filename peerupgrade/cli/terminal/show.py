@@ -97,7 +97,10 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> No
 def split_rows(
     rows: Sequence[_Row], is_notable: Callable[[_Row], bool]
 ) -> tuple[list[_Row], list[_Row]]:
-    """Split rows into those to show and those to hide; a long table shows only notable rows."""
+    """Split a table's rows into two lists: those to show, and those to hide.
+
+    A short table shows all rows. A long one shows only rows for which `is_notable` is true.
+    """
     if len(rows) <= _ROWS_MAX:
         return list(rows), []
     return [row for row in rows if is_notable(row)], [row for row in rows if not is_notable(row)]

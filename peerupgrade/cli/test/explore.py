@@ -98,7 +98,11 @@ class _Progress:
         self._bar.stop()
 
     def show(self, index: int, states: int, ahead: int) -> None:
-        """Update the progress of one small cluster, and end the search if it was interrupted."""
+        """Update the progress line of the small cluster number `index` that is being explored.
+
+        `states` have been visited, and `ahead` are still queued. If the user has interrupted the
+        command, this raises an exception, which ends the search.
+        """
         self._check()
         done = int(states > 0 and ahead == 0)
         self._bar.update(self._tasks[index], states=states, ahead=ahead, completed=done)
@@ -107,7 +111,7 @@ class _Progress:
 def _with_violations(
     searched: Iterable[tuple[str, Result]], *, json: bool
 ) -> Iterable[tuple[str, Result]]:
-    """Yield the explorer's results unchanged, printing each outcome as soon as it arrives."""
+    """Yield each explored cluster's name and result, and print the outcome as it arrives."""
     from peerupgrade.sim.explorer.search import story
 
     for name, result in searched:

@@ -47,9 +47,10 @@ def gates(
 ) -> int:
     """Find the places in a Python program that depend on the acting version.
 
-    These are calls of is_active, on_acting, before, migration, and the format of a
-    collection. Exit code: 0, or 5 if one is dead, in the future, misspelt, or asks only
-    once.
+    These are calls of is_active, on_acting, before, migration, and the format of a collection. Exit
+    code: 0, or 5 if a call has a problem. Its version may be so old that no node can have an older
+    one, newer than the installed one, or misspelt. Or the program may ask only once, and so miss
+    the switch.
 
     Examples:
         peerupgrade gates src --installed 2.0 --lowest-supported 1.0

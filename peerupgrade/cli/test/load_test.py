@@ -58,9 +58,9 @@ def load_test(
 ) -> None:
     """Measure how fast many nodes switch to a new version with a store.
 
-    The nodes are real, and run in a few processes on this machine. They form a cluster of
-    their own, with a new name, and leave nothing in the store. For comparison, bare
-    nodes run the same two steps without any of the checks.
+    The nodes are real, and run in a few processes on this machine. They form a cluster of their
+    own, with a new name, and leave nothing in the store. For comparison, minimal nodes acknowledge
+    and switch the version without any safety checks.
 
     Examples:
         peerupgrade load-test --nodes 500

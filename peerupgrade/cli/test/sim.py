@@ -87,7 +87,10 @@ def _with_progress(outcomes: Iterable[SeedResult], seeds: int) -> Iterable[SeedR
 
 
 def _gaps(campaign: Campaign) -> list[str]:
-    """List the faults and invariants that enough seeds should have tried, but did not."""
+    """Return the faults that never happened, and the invariants that were never at risk.
+
+    The list is empty if there were too few simulations to expect all of them.
+    """
     if campaign.seeds < _ENOUGH_SEEDS:
         return []
     return campaign.never_fired + campaign.never_exercised

@@ -1,7 +1,8 @@
 """Release 2.0 of the demo's service, which stores a note with the number of its words.
 
-The code only uses the new format. Until 2.0 is active, the collection downgrades what it writes,
-because release 1.0 may still have to read it. NOTES_UNGATED=1 disables that, to show what happens.
+The code only uses the new format. Until 2.0 is active, peerupgrade converts each note that is
+written to the old format, because release 1.0 may still have to read it. NOTES_UNGATED=1 disables
+that, to show what happens.
 """
 
 from __future__ import annotations

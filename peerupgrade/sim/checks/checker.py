@@ -48,13 +48,14 @@ class Checker:
 
     Attributes:
         raises: How often the acting version has risen.
-        epochs: The token of the master that got each epoch, by cluster generation and epoch.
-        commits: The generation, epoch and revision of each commit.
+        epochs: The token that identifies each elected master, by the id of the cluster and the
+            number of the master's term (its epoch).
+        commits: The cluster id, master's term and sequence number of each decision that was stored.
         operated: For each node, the last version at which it operated, with the number of
             downgrades before that.
         operated_since_loss: The nodes that have operated since the store last lost writes.
         completed: The upgrades that were declared complete.
-        partitions_lost: True once a partition of the shared data may have lost writes.
+        partitions_lost: True once a server with a part of the shared data may have lost writes.
     """
 
     coverage: Coverage = field(default_factory=Coverage)
@@ -150,7 +151,7 @@ class Checker:
             self.coverage.note("S7")
 
     def _may_matter(self, what: observed.Observed) -> bool:
-        """Return False for events that change nothing that the whole-cluster checks look at."""
+        """True if an event may have changed something that cluster-wide invariants depend on."""
         if self._exempts:
             return True  # the exemption ends by the clock
         match what:
@@ -165,7 +166,7 @@ class Checker:
                 return True
 
     def _has_changed(self, node: NodeCore) -> bool:
-        """True if a node's state has changed since its last input in a way that invariants see."""
+        """True if a node's versions or identity have changed since the last call for that node."""
         membership = node.membership
         config, operating = membership.config, membership.operating
         persisted, provisional = membership.persisted_state, membership.provisional
@@ -364,7 +365,11 @@ class Checker:
                 pass
 
     def _check_switches(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
-        """Check that agents which confirmed the acting version switched their programs (S38)."""
+        """Check that each agent which has confirmed the acting version also applied it (S38).
+
+        This concerns agents that run a command to switch their program to a new version. That
+        command must have succeeded before the confirmation.
+        """
         for machine in world.machines.values():
             member, known = store.state.members.get(machine.name), machine.disk.record
             if machine.node is None or not machine.node.config.has_lasting_switches:
@@ -417,11 +422,11 @@ class Checker:
                 self.coverage.note("S22")
 
     def _attached(self, world: Kernel, before: ClusterRecord | None) -> None:
-        """Reset the expected shared data if a returning member has changed where that data is kept.
+        """Reset the expected shared data if a returning member has changed which servers hold it.
 
         After the store has lost writes, each member hands it the cluster state that it remembers.
-        That can bring back an abandoned cluster, or a division of the data among servers (a layout)
-        that everyone else had lost.
+        That state may belong to an earlier cluster, or divide the data among the servers
+        differently. The documents that are on those servers then become the expected ones.
         """
         record = world.store.state.record
         if record is None or record.acting is None:
@@ -472,7 +477,10 @@ def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool
 
 
 def _unreported_starts(world: Kernel) -> set[str]:
-    """Return the identifying tokens of nodes with an older release not yet known to the store."""
+    """Return the identifying tokens of nodes that have gone back to an older release unnoticed.
+
+    These nodes are running, but the store does not know their installed version yet.
+    """
     return {
         machine.node.membership.persisted_state.token
         for machine in world.machines.values()

@@ -1,6 +1,7 @@
 """Checks that shared data stays readable, is converted once and in time, and loses no write.
 
-The checks look at the documents themselves, not at the store's counters (S6, S9, S11).
+The checks look at the documents themselves, not at the store's counters. The invariants are S6, S9
+and S11 in the guide's guarantees.md.
 """
 
 from __future__ import annotations
@@ -32,13 +33,14 @@ class DocumentCheck:
 
     Attributes:
         newest: For each key, the number of the newest write that the store acknowledged.
-        written: For each key, the numbers of all writes since the last loss; None stands for a
-            deletion.
+        written: For each key, the numbers of all writes since the store last lost writes; None
+            stands for a deletion.
         losses: How often writes were lost.
         judged: For each key, the document that was checked last. Documents are immutable, so each
             is checked once.
-        disputed: Whether a member has restored another layout of partitions. Until the store is
-            verified, nodes that know a later layout still use that one.
+        disputed: Whether nodes may disagree on which servers hold the data, because a member has
+            restored an older assignment after the store lost writes. Reads are not checked
+            meanwhile.
     """
 
     newest: dict[str, int] = field(default_factory=dict)
@@ -50,7 +52,8 @@ class DocumentCheck:
     def observe(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
         """Take note of a request about shared data, remembering the values of a successful write.
 
-        If the request could have broken an invariant, return its id, such as "S9"; otherwise None.
+        Return the id of the invariant that the request has put to the test, or None. That is "S9"
+        for a write that was refused as outdated, and "S11" for converted documents.
         """
         match request, reply:
             case Write(changes=changes), Written():
@@ -91,7 +94,7 @@ class DocumentCheck:
         return invariants.newest_is_read(reading.key, reading.found, written[number - 1 :])
 
     def formats(self, stores: Sequence[SimStore]) -> set[Version]:
-        """Return the formats of all documents."""
+        """Return the versions whose formats the shared documents on these servers have."""
         return {parse_version(document.format) for document in _documents(stores).values()}
 
     def problems(
@@ -106,10 +109,11 @@ class DocumentCheck:
 
         Args:
             stores: The servers with shared data.
-            data: The data version of the verified cluster record; no document may be older.
+            data: The version to which the cluster says that all data was converted; no document may
+                be older.
             operating: The nodes that must be able to read the documents.
-            lasting: False once a server without a replica has lost writes. Old formats may then
-                return, and nothing protects data from that.
+            lasting: Whether to check the formats of the documents. Pass False once a server without
+                a replica has lost writes, because old formats can then unavoidably return.
         """
         documents = _documents(stores)
         formats = self.formats(stores)

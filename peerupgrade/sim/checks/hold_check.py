@@ -19,8 +19,9 @@ from peerupgrade.sim.redis_servers import SimStore
 class HoldCheck:
     """Remembers an operator's order that the acting version must not rise (a hold).
 
-    A hold that the store has acknowledged is remembered even if the store loses it. `generation`
-    identifies the cluster to which the hold belongs.
+    Once the store has acknowledged a hold, it is remembered here even if the store loses it, so
+    that the checker can notice a rise that the hold forbids. `generation` is the id of the cluster
+    to which the hold belongs.
     """
 
     coverage: Coverage

@@ -30,9 +30,9 @@ class HookCheck:
     acting version rises.
 
     Attributes:
-        saved: The last saved state of each hook, by `HookState.key`.
-        announced: The versions for which any member has had hooks since the current raise began.
-            That member may be gone by now.
+        saved: The last saved progress of each hook.
+        announced: The versions for which any member has had hooks since the acting version last
+            began to rise, even if that member is gone by now.
         newest_epoch: The number of the newest master's term.
     """
 
@@ -42,7 +42,7 @@ class HookCheck:
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
-        """After the store has lost writes, expect only the progress of hooks that it still has.
+        """After the store has lost writes, reset the expected progress of hooks to the stored one.
 
         Hooks are functions, such as migrations, that run once for the cluster.
         """
@@ -83,9 +83,9 @@ class HookCheck:
     def require_job_done(self, store: SimStore, job: Job, *, store_lost: bool) -> None:
         """Check that the functions due before or after a rise of the acting version have succeeded.
 
-        `job` says which of these functions (hooks) are meant. Nothing is checked after the store
-        has lost writes, because it may have lost their progress, too. The cluster record that the
-        members restore counts then.
+        `job` says which of these functions (hooks) are meant. Nothing is checked if `store_lost`
+        says that the store has lost writes, because the record of their success may be among those
+        writes.
         """
         self._note_announced(store)
         if not store_lost:

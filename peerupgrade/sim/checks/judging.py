@@ -21,7 +21,7 @@ class ViolationError(AssertionError):
 
 
 def require(*problems: str | None) -> None:
-    """Raise `ViolationError` for the first of the invariants' results that is not None."""
+    """Raise `ViolationError` for the first problem; None stands for an invariant that holds."""
     for problem in problems:
         if problem is not None:
             raise ViolationError(problem)
@@ -36,8 +36,11 @@ def check_moment(
 ) -> None:
     """Check the invariants about versions that must hold at every moment in a cluster.
 
+    For example, the acting version is not above any installed one, all serving nodes understand
+    each other, and no excluded process serves.
+
     Args:
-        record: The cluster record, or None unless the store is verified.
+        record: The state of the cluster, or None while the store may have lost writes.
         everyone: All nodes that operate.
         reachable: The operating nodes that the store knows or can reach.
         reported: The operating nodes whose installed version the store can know.
@@ -61,10 +64,10 @@ def check_operating(
     *,
     store_lost: bool,
 ) -> invariants.ActingOrder:
-    """Check that a node begins to operate at a version on its disk, and does not fall back.
+    """Check a node's switch to a version: it has saved the version first, and does not go back.
 
-    `known` is the result of the previous call for this node, if any. `store_lost` is True once the
-    store has lost writes.
+    Going back is allowed in a downgrade. `known` is the result of the previous call for this node,
+    if any. `store_lost` is True once the store has lost writes.
 
     Returns:
         The node's new position: the number of downgrades that it knows, and the version's key.
@@ -105,8 +108,9 @@ def check_turn_step(
     Args:
         node_id: The name of the node on which the step begins.
         progress: The step, and the node upgrade (turn) to which it belongs.
-        ended: The turn, step and attempt of every step that has already run there.
-        member: The node's registration, if the store is verified and has it.
+        ended: The node upgrade, step and attempt number of every step that has already run on the
+            node.
+        member: The store's entry for the node; None if it has none, or may have lost writes.
         operates: Whether the node still operates.
     """
     require(invariants.step_ran_once(node_id, ended, progress))

@@ -32,10 +32,10 @@ class PlatformCheck:
     """Checks simulations in which a container platform runs and replaces the nodes.
 
     Attributes:
-        operated: The checker's table of the last version at which each node operated.
+        operated: The last version that each node has behaved as.
         member_s: When the store last had a member with each installed version.
-        served: The newest version at which each container has served, and the number of downgrades
-            that it knew then.
+        served: The newest version at which each container has served, and the number of cluster
+            downgrades that it knew of then.
     """
 
     coverage: Coverage

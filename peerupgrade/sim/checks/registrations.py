@@ -1,7 +1,8 @@
 """Which members the cluster has, and which of them the store has forgotten.
 
-A store that loses writes may lose registrations. No rule can hold for such a node before it has
-registered again, because nothing in the store knows of it; so the checks leave it out until then.
+A store that loses writes may forget that a node is a member. The cluster cannot wait for a node
+that it does not know, so the checks of the invariants leave such a node out until it has registered
+again.
 """
 
 from __future__ import annotations
@@ -28,19 +29,21 @@ _INFORMED_S = (
 class Registrations:
     """Tracks the true members of a simulated cluster, even those that the store forgot.
 
-    An incarnation is the number of one registration of a node.
+    A registration is a node's name with an incarnation: a number that tells the node's admissions
+    to the cluster apart.
 
     Attributes:
         members: The incarnation of each member, by name.
         excluded: The token and incarnation of every process that was excluded.
         losses: How often the store has lost writes.
-        forgotten: The registrations that the store lost or replaced, each with the number of losses
-            by then.
+        forgotten: The registrations that the store has lost or replaced, each with the value of
+            `losses` when that happened.
         replaced: The forgotten registrations that another process has taken over, perhaps on a
             copied machine.
         left: The name and incarnation of every process that left by itself.
-        late: The registrations that came back only after a later loss, each with the time until
-            which the cluster may be ahead of that node.
+        late: The registrations that were restored only after the store had lost writes a second
+            time. Such a node may have missed a rise of the acting version, so it is exempt from
+            checks until the time given here.
     """
 
     members: dict[str, int] = field(default_factory=dict)
@@ -67,8 +70,8 @@ class Registrations:
 
         Args:
             served: The request, its reply, and the store that executed it.
-            current: The store that the cluster uses. Any other is an abandoned primary, whose
-                registrations are lost.
+            current: The store that the cluster uses. Any other is an old primary that a failover
+                has replaced, so a node that registers there counts as forgotten.
         """
         store = served.store
         match served.request, served.reply:
@@ -117,10 +120,11 @@ class Registrations:
         self._registered(member.id, incarnation)
 
     def store_verified(self, now_s: float) -> None:
-        """Set the time from which members that re-registered late are checked like all others.
+        """Let the exemption from checks end soon for members that may have outdated versions.
 
-        After a loss of writes, such members are exempt from checks. They can catch up only once the
-        members have verified the store's contents, which has happened at `now_s`.
+        These members were missing from the store while it lost writes again. They can learn the
+        current state only once all members have checked the store's contents, which has happened at
+        `now_s`. They get a few more seconds to do so.
         """
         self.late = {
             registered: min(until_s, now_s + _INFORMED_S)
@@ -128,22 +132,22 @@ class Registrations:
         }
 
     def known_machines(self, world: Kernel) -> Iterator[Machine]:
-        """Yield the machines of the members that the store remembers, without duplicates of a name.
+        """Yield the machine of each member whose registration the store has not lost.
 
-        Members that the store has forgotten are left out here. If one of them operates below the
-        acting version, another invariant (S1) notices.
+        Checks that use this list thus ignore the members that the store has forgotten. A separate
+        check (S1) notices if one of those behaves as a version below the acting one.
         """
         for name, machine in world.machines.items():
             if name in self.members and (name, self.members[name]) not in self.forgotten:
                 yield machine
 
     def is_cut_off(self, world: Kernel, node: OperatingNode) -> bool:
-        """True for a node that the store has forgotten, and that cannot find that out yet.
+        """True for a node that the store has forgotten, and that cannot have noticed this yet.
 
-        Such a node is exempt from checks, and suspends itself as soon as it finds out. After a
-        loss, the store waits longer than a lease, so a node with a lease needs no exemption. But
-        nothing waits for the lease of an ephemeral node, nor for that of a node whose copy has
-        started: to the store, the copy is a restart.
+        Such a node is exempt from checks, and stops serving as soon as it notices. A node with a
+        lease normally gets no exemption, because a store that has lost writes waits until all
+        leases have ended. There are two exceptions, for which the store does not wait: a node in a
+        container, and a node whose membership was taken over by a copy of its machine.
         """
         registered = (node.id, node.start[1])
         if world.config.lease_s and not world.config.bake_s and registered not in self.replaced:

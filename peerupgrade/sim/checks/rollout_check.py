@@ -37,12 +37,14 @@ class RolloutCheck:
     Attributes:
         down: The members that were taken down by permission, and do not operate again yet.
         ran: The turn, step and attempt of what has run on each machine since it last lost its disk.
-        upgraded: For each rollout, the turns in which a member got the rollout's version.
-        ready: For each node, its last preparation that has succeeded.
+        upgraded: For each rollout, the turns that install its version or run its task.
+        ready: For each node, the id of the last prepare step (such as a download) that has
+            succeeded.
         ran_task: For each node, the turn in which it last ran a task.
-        had: For each rollout and node, the node's token and the version that it had before.
-        untried: For each machine, the turn and the release that it has installed beside the serving
-            one.
+        had: For each rollout and node, the token that identifies the node, and the version that it
+            had before the rollout.
+        untried: For each machine that starts a new release while the old one still serves, the turn
+            and that new release.
         has_lost_slots: Whether the store has ever lost writes that may have included slots.
     """
 
@@ -95,9 +97,9 @@ class RolloutCheck:
     def _check_slot_of_script(self, world: Kernel, served: observed.StoreServed) -> None:
         """Check how a script gets and returns its permission to take a node down (a slot, S37).
 
-        It must not get the slot while too many nodes are down, nor return it before the program is
-        healthy. Only the first grant is checked, because the owner gets the slot again whenever it
-        asks.
+        The script must not get a slot while too many nodes are down, nor return the slot before the
+        node's program is healthy. Only a newly granted slot is checked, because a script that
+        already has one may ask for it again at any time.
         """
         state = served.store.state
         match served.request, served.reply:
@@ -132,7 +134,7 @@ class RolloutCheck:
             self.ran_task[machine.name] = progress.turn
 
     def _is_taken_down(self, world: Kernel, machine: Machine) -> bool:
-        """True if a node stops operating for its upgrade, and so counts as one of those down.
+        """True if a node is stopping for its upgrade, and counts against the limit of nodes down.
 
         The node does not count if the store has lost the permission to take it down (its slot),
         because the store may then permit that for another node.
@@ -177,7 +179,11 @@ class RolloutCheck:
         had.setdefault(machine.name, (token, progress.before))
 
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
-        """Check that a finished task, downgrade or rollback has reached every node not skipped."""
+        """Check that a rollout which has ended did its work on every node that was not skipped.
+
+        After a task, such as a restart, each node must have run it. After a downgrade or a
+        rollback, each must have the older version. Ordinary upgrades are not checked here.
+        """
         record, members = store.state.record, store.state.members
         if rollout.kind.keeps_versions and rollout.phase.goes_forward:
             for name in members.keys() - set(rollout.skipped):

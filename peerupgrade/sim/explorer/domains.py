@@ -50,8 +50,9 @@ from peerupgrade.reference_model.store import LockState, StoreState
 class Domain(IntEnum):
     """How the explorer compares a field when it decides whether two cluster states are the same.
 
-    A field is ignored, compared by value, or, from `REVISION` on, renumbered by the fingerprint so
-    that only its relation to others of its domain counts.
+    A field is ignored (`IGNORED`), or compared by its value (`VALUE`). Every other member stands
+    for a kind of counter, time or id. Such values are renumbered first, so that only their order or
+    equality among values of the same kind counts.
     """
 
     IGNORED = -2
@@ -207,10 +208,12 @@ _DOMAINS = _domains()
 
 @cache
 def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
-    """Return the fields of a class that count when states are compared, each with its domain.
+    """Return the fields of a class that count when the explorer compares two cluster states.
+
+    Each is a pair of the field's name and the way in which its values are compared.
 
     Raises:
-        TypeError: A field could be compared in several ways, and the table does not say how.
+        TypeError: The type of a field allows several ways, and this module does not list the field.
     """
     names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
     declared = [(name, _domain_of(_declaring(kind, name), name)) for name in names]

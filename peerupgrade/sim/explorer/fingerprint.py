@@ -1,22 +1,27 @@
 """Canonical fingerprints, equal for cluster states that no node and no store could tell apart.
 
-Theory of operation: a cluster is flattened into plain values and into values of a few *domains*
-(see `domains`), where only comparisons matter. In a domain the values are replaced by small numbers
-that compare alike, so that two histories which led to the same situation have one fingerprint:
+Theory of operation: a fingerprint is a hash by which the explorer recognizes a state that it has
+already visited. Counters and ids would make equivalent states differ, although only their order or
+equality matters. So the state is flattened into a list, and each such value is replaced by a small
+number that compares alike. The replacement depends on the kind of the value, its *domain*:
 
-    REVISION      ranks; from the store's own revision on, the distance from it
-    RAISE, FLOOR  the revisions of a raise and of an admission floor: ranks among their kind
+    REVISION      The number of a change to the cluster's state. An old one is replaced by its rank,
+                  and a current or future one by its distance from the store's own.
+    EPOCH         The number of a master's term, which is treated in the same way.
+    RAISE, FLOOR  The revision at which the acting version rose, or at which the cluster was closed
+                  to the old release before that. Each is replaced by its rank among its kind.
     CONFIRMED, ACKNOWLEDGED
-                  what a member has confirmed: the number of raises, or of floors, up to there
-    EPOCH         as REVISION: neighbours stay neighbours, because the next epoch is one more
-    MEMBERS       the distance from the store's own counter
+                  The revision that a member has confirmed. It is replaced by the number of RAISE
+                  values, or of FLOOR values, up to that revision.
+    MEMBERS       A count of changes to the members, replaced by its distance from the store's own.
     VERIFIED, VERIFICATION
-                  numbers of verifications of the store, ended or under way: ranks
-    ATTACHED      the verification in which a node has attached: only whether it is under way
-    DEADLINE      whether it has passed
+                  The number of a finished or running check of the store after a possible loss of
+                  writes, replaced by its rank.
+    ATTACHED      The check in which a node took part. It only counts whether that is still running.
+    DEADLINE      A time. It only counts whether the time has passed.
     INCARNATION, REQUEST
-                  ranks among those of one machine
-    NAME          tokens, generations, server processes: numbered as they appear
+                  The number of a registration or a request, replaced by its rank on its machine.
+    NAME          The id of a node, a cluster or a server process, numbered in order of appearance.
 
 Each machine is flattened without its name, and the machines are sorted by the result, so clusters
 that differ only in which node is which have one fingerprint, too (symmetry reduction).
@@ -58,7 +63,11 @@ _FAR = 50  # revisions jump after a verification; nothing counts on from so far 
 
 
 class _Flat:
-    """A value flattened for a fingerprint: a list of plain items, and items to be renumbered."""
+    """A part of a cluster state, broken down into simple items so that it can be hashed.
+
+    Plain items are hashed as they are. Counters and ids are kept apart, and are renumbered first,
+    so that equivalent states get the same hash.
+    """
 
     __slots__ = ("domains", "plain", "values")
 
@@ -74,7 +83,11 @@ class _Flat:
         self.values += other.values
 
     def mark(self, domain: Domain, value: Any) -> None:
-        """Append a value that is later renumbered within its domain, such as an epoch."""
+        """Append a counter or an id that is renumbered before the cluster state is hashed.
+
+        `domain` is the kind of the value. Only its relation to other values of that kind will
+        count.
+        """
         self.domains.append(domain)
         self.values.append(value)
 
@@ -137,7 +150,10 @@ def _flatten_once(value: object) -> _Flat:
 
 
 def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
-    """Flatten a machine's state and pending work for the fingerprint, without its name."""
+    """Turn a machine's state and pending work into a flat list of values, for hashing.
+
+    The machine's name is left out, so that two machines in the same state get the same list.
+    """
     flat = _Flat()
     flat.add(host.installed)
     flat.add(host.disk)
@@ -218,7 +234,7 @@ def _flatten_store(state: StoreState, identity: str) -> _Flat:
 
 
 def _flatten_registration(state: StoreState, name: str) -> _Flat:
-    """Flatten the store's membership and exclusion entries for one node."""
+    """Turn the store's membership and exclusion entries for one node into a list for hashing."""
     flat = _Flat()
     flat.add(state.members.get(name))
     flat.add(state.excluded.get(name))
@@ -226,7 +242,7 @@ def _flatten_registration(state: StoreState, name: str) -> _Flat:
 
 
 def _snapshots(host: Host) -> list[Snapshot]:
-    """Return the snapshots of the store that a master has, or that are on their way to it."""
+    """Return the copies of the store's state that a machine's master holds or will receive."""
     snapshots = [
         reply.reply.snapshot for reply in host.replies if isinstance(reply.reply, SnapshotRead)
     ]
@@ -241,7 +257,10 @@ def _snapshots(host: Host) -> list[Snapshot]:
 
 @dataclass(frozen=True, slots=True)
 class Remarks:
-    """The history that the invariant checker remembers, which belongs in a state's fingerprint."""
+    """What the checker of invariants remembers of the past, as values to hash with a state.
+
+    Two states count as equal for the explorer only if these values are equal as well.
+    """
 
     of_hosts: Mapping[str, tuple[str | int, ...]]
     plain: tuple[str | int, ...]
@@ -253,7 +272,7 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
 
     Args:
         cluster: A cluster without leases, and with one lock server.
-        remarks: The history that the invariant checker remembers.
+        remarks: What the checker of invariants remembers of the past, which is hashed as well.
         lagging: True while the store's lagging replica may still take over.
     """
     assert not cluster.config.lease_s
@@ -281,7 +300,11 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
 def _own_part(
     cluster: ManualCluster, host: Host, states: Sequence[StoreState], remarks: Remarks
 ) -> _Flat:
-    """Flatten everything about one machine: its own state, and what the stores know of it."""
+    """Turn everything about one machine into a flat list of values, for hashing a cluster state.
+
+    That is the machine's own state, the store's entries for its node, and what the checker of
+    invariants remembers about it.
+    """
     part = _Flat()
     part.plain += remarks.of_hosts[host.name]
     if host.flat is None:
@@ -306,9 +329,10 @@ def _own_part(
 
 
 def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
-    """Blank out a node's earlier identity tokens, except the `tokens` that a server knows.
+    """Erase a node's former identity tokens from the state to be hashed, except those in `tokens`.
 
-    The others no longer prove anything, so they must not make two fingerprints differ.
+    `tokens` are those that the store or its replica still knows. The others have no effect on what
+    happens next, so they must not make two equivalent states look different.
     """
     places = [at for at, domain in enumerate(part.domains) if domain is Domain.EARLIER_TOKEN]
     for start in range(0, len(places), EARLIER_TOKENS):
@@ -319,9 +343,11 @@ def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
 
 
 def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
-    """Replace one kind of counter in a machine's flattened state by its rank: 0, 1, 2 and so on.
+    """Replace the values of one kind of counter by their ranks (0, 1, 2, ...) before hashing.
 
-    This suits values that are compared only within one machine. With `needless`, all become 0.
+    `part` is the state of one machine as a flat list, and `domain` selects the counter. Two states
+    then hash alike if the values are in the same order. With `needless`, not even their order
+    matters, and all become 0.
     """
     places = [at for at, marked in enumerate(part.domains) if marked is domain]
     ranks = _ranks(part.values[place] for place in places)
@@ -339,9 +365,10 @@ def _is_under_way(cluster: ManualCluster) -> bool:
 
 
 def _outline(record: ClusterRecord) -> _Flat:
-    """Flatten an outdated copy of the cluster's state for a fingerprint.
+    """Reduce a node's outdated copy of the cluster's state to the values worth hashing.
 
-    The store has already reached that state, so only its versions and counters still matter.
+    These are its versions and counters. The rest can no longer affect anything, because the store
+    has the same state or a newer one.
     """
     flat = _Flat()
     flat.add((record.acting, record.floor, record.data))
@@ -353,7 +380,11 @@ def _outline(record: ClusterRecord) -> _Flat:
 
 
 def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
-    """Flatten each master's view of the members, with the machines in the given order."""
+    """Return what each machine knows about the members as master, as flat lists for hashing.
+
+    There is one list for each machine name in `order`. Members are identified by their position in
+    `order`, so that their names do not affect the hash.
+    """
     flats, known = [], cluster.store.state.members
     for name in order:
         host, flat = cluster.hosts[name], _Flat()
@@ -380,9 +411,10 @@ def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
 def _acknowledged(
     messages: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
 ) -> list[int]:
-    """Return which members acknowledge the coming rise of the acting version in `messages`.
+    """Return which members have acknowledged, in `messages`, that the acting version will rise.
 
-    Each member is given as its index in `order`.
+    Each member is given as the index of its name in `order`. The list is empty unless `record`
+    shows a rise in progress.
     """
     if record is None or not record.is_raising:
         return []
@@ -401,7 +433,10 @@ _Renumbering = Callable[[Any], int]
 
 
 class _Writer:
-    """Renumbers revisions, epochs and the like as small numbers that keep their order."""
+    """Renumbers the counters in a cluster state as small numbers that keep their order.
+
+    States that differ only in how far their counters have advanced then get the same hash.
+    """
 
     def __init__(
         self, cluster: ManualCluster, states: Sequence[StoreState], flats: Sequence[_Flat]
@@ -440,9 +475,10 @@ class _Writer:
         self._numbers = [numbers.get(domain, _nothing) for domain in Domain if domain >= 0]
 
     def row(self, flat: _Flat) -> list[object]:
-        """Return a flattened value's items for hashing, with counters such as epochs renumbered.
+        """Return the list of values to hash for a part of a cluster state.
 
-        Tokens and ids are left out; `_Names` numbers those.
+        Counters are replaced by small numbers that keep their order. Tokens and ids do not affect
+        the result, because they are numbered separately.
         """
         numbers = self._numbers
         values = [numbers[d](v) for d, v in zip(flat.domains, flat.values, strict=True)]
@@ -474,13 +510,14 @@ def _ranks(values: Iterable[int]) -> dict[int, int]:
 
 
 def _counted_on(values: Iterable[int], counter: int, *, apart: bool) -> _Renumbering:
-    """Return a function that renumbers a counter's values, such as revisions, canonically.
+    """Return a function that renumbers a counter's values, so that equivalent states hash alike.
 
-    Values that the counter may still reach keep their distance from it.
+    A value from `counter` on is replaced according to its distance from `counter`. A lower value is
+    replaced by its rank, or by 0 if the order does not matter.
 
     Args:
         values: All values that occur in the cluster.
-        counter: The lowest value from which a server may continue to count.
+        counter: The counter's current value in the store, or in its replica if that is lower.
         apart: Whether the order of lower values matters, because messages are still under way.
     """
     ranks = _ranks(value for value in values if value < counter) if apart else {}

@@ -1,7 +1,8 @@
 """Partial-order reduction: events that the explorer runs at once, not in every possible order.
 
-`ClusterConfig.immediate` names them. Each is an event that nobody else can notice, or one whose
-delay is the same as the delay of what led to it.
+Each is an event that no other node can notice, or one for which a delay has the same effect as a
+delay of the event that caused it. So no behaviour is missed, and far fewer states are visited.
+`ClusterConfig.immediate` names these events.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ from peerupgrade.sim.explorer.manual_host import Host, Move
 def immediate_event(
     host: Host, kinds: AbstractSet[str], store: StoreState, clock_s: float
 ) -> Move | None:
-    """Return a host's next event that the explorer runs at once without branching, or None."""
+    """Return a machine's next event that needs no exploring in different orders, or None.
+
+    The explorer runs such an event at once, because its timing cannot affect other nodes. `kinds`
+    names the events that count as such.
+    """
     if not host.awake:
         return None
     for event in host.possible(clock_s):
@@ -37,7 +42,7 @@ def _is_immediate(host: Host, kind: str, kinds: AbstractSet[str]) -> bool:
 
 
 def _allows_switch(host: Host) -> bool:
-    """True if the state that a host is saving lets it operate at another version once on disk."""
+    """True if a machine is saving a new acting version, which it may use once that is on disk."""
     saving, saved = host.saving, host.disk.record
     assert saving is not None
     if saving.record is None:
@@ -75,7 +80,8 @@ def _changes_nothing(request: requests.Request, store: StoreState) -> bool:
 def queue_newest(host: Host, message: Broadcast) -> None:
     """Queue a broadcast for a paused or stalled node, dropping those that it makes obsolete.
 
-    Changes of members are not queued: their subscriber reads all members when it wakes up.
+    Broadcasts about members are not queued at all, because the node reads the whole list of members
+    when it resumes.
     """
     if not isinstance(message, MemberMessage):
         kept = (old for old in host.record_messages if not _replaces(message, old))

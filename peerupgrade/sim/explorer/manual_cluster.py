@@ -53,11 +53,11 @@ class ClusterConfig:
     """The size and the settings of a cluster that the explorer steps through.
 
     Attributes:
-        immediate: The events that run at once instead of in every order: kinds of events, names of
-            requests, and kinds of commits. "read" stands for all requests that change nothing in
-            the store. A write to disk is never immediate if it allows a node to change its version.
-            With "newest", a paused or stalled node later receives only the newest of what it
-            missed.
+        immediate: The events that run at once, instead of being tried in every order. Each entry is
+            a kind of event, of request to the store, or of decision by the master. "read" stands
+            for all requests that change nothing. With "newest", a node that has missed broadcasts
+            gets only those that are not obsolete. The write of a new acting version to disk is
+            never immediate.
     """
 
     hosts: int = 3
@@ -201,7 +201,10 @@ class ManualCluster:
                 self._feed(host, host.finish(event.kind))
 
     def _do_immediate(self) -> None:
-        """Run all pending events of the kinds that `ClusterConfig.immediate` names."""
+        """Run the pending events whose order is not explored, until none of them is left.
+
+        `ClusterConfig.immediate` names these kinds of events.
+        """
         kinds = self.config.immediate
         names = [*self.hosts] if kinds else []
         for _ in range(_SETTLE_EVENTS_MAX):

@@ -61,16 +61,18 @@ class Host:
         life: The number of the process that runs or ran last.
         stalled: Whether broadcasts to it are delayed.
         stopped: Whether the process ended gracefully.
-        slept_at_call: The number of the newest membership request when the process was paused,
-            until the store answers a later one.
-        called: The number of its newest membership request.
+        slept_at_call: The value of `called` when the node was paused. It is None again once the
+            store has answered a later request.
+        called: The number of the node's newest request to the store about its membership.
         asked, replies: The requests on their way to the store, and the answers on their way back.
         locking: The requests on their way to lock servers.
-        saving, switching, draining: The disk write, callbacks and old operations that the process
-            waits for.
-        shown: The version whose provisional behaviour the operations that still drain may show.
+        saving: The state that is being written to disk.
+        switching: The number of the attempt to switch the version, while its callbacks run.
+        draining: The number of that attempt, while operations under the old version finish.
+        shown: The version that was on trial, and whose behaviour unfinished operations may still
+            use.
         record_messages, member_messages: The broadcasts on their way, by their channel.
-        flat: The cached input of the fingerprint.
+        flat: This machine's state as a list of values for hashing, cached until it changes.
     """
 
     name: str
@@ -161,7 +163,11 @@ class Host:
                 raise AssertionError(f"no program here does that: {work}")
 
     def finish(self, kind: str) -> inputs.Input:
-        """End pending work ("saved", "switched" or "drained"); return the node's input for it."""
+        """Complete a piece of pending work, and return the input that tells the node about it.
+
+        `kind` is "saved" for a write to disk, "switched" for the callbacks of a new version, or
+        "drained" for the operations that still used the old version.
+        """
         match kind:
             case "saved":
                 state, self.saving = self.saving, None

@@ -34,10 +34,11 @@ class Observer:
         members: The nodes that were admitted, and have neither left nor been excluded.
         forgotten: The members whose registration the store has lost.
         excluded: The token and registration number of every process that was excluded.
-        held: Whether a hold was acknowledged and not released.
+        held: Whether an operator's order that the acting version must not rise is in force.
         lost: Whether the store has lost writes.
-        converted: The highest data version that was ever committed.
-        newest: The highest epoch, and the highest revision that was committed in it.
+        converted: The highest version to which all shared data was ever declared converted.
+        newest: The number of the newest master's term, and the sequence number of its last
+            decision.
         completed: The upgrades that were declared complete.
     """
 
@@ -53,7 +54,7 @@ class Observer:
 
     @classmethod
     def of(cls, cluster: ManualCluster) -> Observer:
-        """Return the initial history for a cluster in which no fault has struck yet."""
+        """Create the checker's record of the past for a cluster that has had no faults yet."""
         record = cluster.store.state.record
         assert record is not None
         return cls(
@@ -66,7 +67,7 @@ class Observer:
         )
 
     def remarks(self, cluster: ManualCluster) -> Remarks:
-        """Return this history in the form in which it enters the fingerprint of a cluster state."""
+        """Return what this checker remembers, as values to hash with a cluster state."""
         of_hosts = {
             name: (str(self.operated.get(name)), name in self.members, name in self.forgotten)
             for name in cluster.hosts
@@ -77,7 +78,9 @@ class Observer:
 
 
 def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Observer:
-    """Check the invariants after an event, and return the history updated with its journal.
+    """Check the invariants after an event, and return the checker's updated record of the past.
+
+    `observer` is that record before the event, and `journal` lists what the event has done.
 
     Raises:
         ViolationError: An invariant does not hold.
@@ -92,10 +95,11 @@ def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Obser
 
 
 def writes_lost(cluster: ManualCluster, observer: Observer) -> Observer:
-    """Return the checker's history, updated for a store that has just lost writes.
+    """Return the checker's record of the past, updated for a store that has just lost writes.
 
-    An operator's order that the acting version must not rise (a hold) is still expected if the
-    replica had it, or a member has it on its disk.
+    The members that the store no longer lists are marked as forgotten. An operator's order that the
+    acting version must not rise is still expected to apply if the store or any node's disk still
+    has it.
     """
     records = [cluster.store.state.record, *(host.disk.record for host in cluster.hosts.values())]
     held = observer.held and any(record is not None and record.hold for record in records)
@@ -121,8 +125,9 @@ def _check_moment(cluster: ManualCluster, observer: Observer) -> None:
 def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:
     """True for a node without a lease that the store has forgotten, and that cannot know it.
 
-    No rule can protect such a node, because nothing in the store knows of it. It suspends itself
-    once it finds out.
+    That is the case from when the node is paused until its next answer from the store. The checks
+    leave such a node out, because the cluster cannot wait for a node that it does not know. The
+    node stops serving once it finds out.
     """
     forgotten = host.name in observer.forgotten and not cluster.config.lease_s
     return forgotten and host.slept_at_call is not None
@@ -133,8 +138,8 @@ def _oldest_format(
 ) -> Version | None:
     """Return the oldest format that a shared document can have, or None if that is unknown.
 
-    With a replica, converted data stays converted. A single server that forgets acknowledged writes
-    forgets converted data, too, and nothing protects from that.
+    With a replica, data that was converted stays converted. Without one, a loss of writes can bring
+    back any older format, so the result is None after such a loss.
     """
     if record.data is None:
         return None

@@ -1,10 +1,11 @@
 """Searches every order of events in small simulated clusters, called worlds.
 
-Theory of operation: a breadth-first search. After each move the invariants are checked. A world is
-skipped if one with the same key was reached with at least as many faults left: everything that can
-follow from this one follows from that one. So the search ends, and it finds a shortest path to a
-violation. From a sample of the worlds, and from every world that nothing leads on from, the faults
-stop, and the upgrade must complete by itself or be held by a reason that `why` names.
+Theory of operation: this is a breadth-first search over the states of a cluster, which checks the
+invariants after each event. A state is skipped if an equivalent one was reached with at least as
+many faults still allowed, because nothing new can follow from it. So the search ends, and it finds
+a shortest path to a violation. In a sample of the states, and in every state without a successor,
+the faults are also stopped. The upgrade must then complete, or `peerupgrade why` must name a reason
+why it waits.
 """
 
 from __future__ import annotations
@@ -71,9 +72,10 @@ class Result:
     """The outcome of exploring every order of events in one small cluster.
 
     Attributes:
-        reached: How often each kind of commit and fault happened.
-        recovered: The number of sampled states from which the upgrade completed by itself.
-        named: How often each blocker kept it from completing in the other sampled states.
+        reached: How often each kind of fault, and of decision by the master, happened.
+        recovered: The number of sampled states from which the upgrade completed once faults
+            stopped.
+        named: How often each reason kept the upgrade from completing in the other sampled states.
         problem: The violation of an invariant, or "" if there was none.
         path: The moves that lead to the violation.
     """
@@ -91,7 +93,7 @@ class Result:
 
     @property
     def missing(self) -> list[str]:
-        """The expected decisions of the master, and faults, that never occurred in the search.
+        """The expected kinds of faults, and of decisions by the master, that never occurred.
 
         Unless the list is empty, the search has not tested what it was meant to.
         """
@@ -117,9 +119,11 @@ class _Seen:
         return len(self._origins)
 
     def number(self, key: bytes, world: SmallWorld, before: int, move: Move | None) -> int | None:
-        """Register a state and return its number, or None if it need not be explored again.
+        """Register a cluster state and return its number, or None if it needs no exploring.
 
-        That is so if an equal state was reached with at least as many faults left.
+        A state needs no exploring if one with the same hash (`key`) was reached before, with at
+        least as many faults still allowed. `before` is the number of the state from which `move`
+        led here.
         """
         known = self._faults.setdefault(key, [])
         if any(faults.cover(world.faults) for faults in known):
@@ -145,8 +149,8 @@ def explore(
 
     Args:
         config: The size of the cluster, and the faults that may strike.
-        sample: From one state in this many, and from every final state, it is also checked that the
-            upgrade completes once the faults stop.
+        sample: How rarely recovery is checked; 10 means in every tenth state. The check stops all
+            faults, and expects the upgrade to complete. It always runs in states with no successor.
         progress: Is called now and then with the result so far and the number of states left.
     """
     result, began_s, seen = Result(config), perf_counter(), _Seen()
@@ -181,7 +185,8 @@ def explore_all(
 
     Args:
         names: The names of the clusters in `WORLDS`.
-        sample: Recovery is checked from one state in this many.
+        sample: In one state out of this many, the search also checks that the upgrade completes
+            once the faults stop.
         processes: The number of processes at a time. An interruption ends them all.
         progress: Is called with the index of a cluster, the number of its visited states, and the
             number of states left.

@@ -1,19 +1,19 @@
 """The states of the explorer: a small cluster, its history, and the faults that may still strike.
 
-Theory of operation: a world begins as a cluster that has formed and settled at the first version.
-`moves` lists everything that can happen next: what is under way, what operators do (they give every
-node the next versions, in any order and at any moment), and faults. `after` returns the world after
-a move, or raises the invariant that does not hold there. `key` is equal for worlds that behave
-alike from now on.
+Theory of operation: the explorer tries every order of events. It begins with a cluster whose nodes
+all operate at the first version. Each state is called a world. `moves` lists everything that can
+happen next: the arrival of a message or the end of pending work, an operator's upgrade of any node,
+and faults. `after` returns the world after a move, or raises an error if an invariant breaks. `key`
+is equal for worlds from which the same things can happen.
 
-What keeps the worlds small, and is left to the random simulator:
+These simplifications keep the search small; the random simulator covers what they leave out:
 
 - Time passes only when nothing else can happen on a running node, and then for longer than any
-  quarantine and any lock. Messages take milliseconds; a node that takes seconds counts as paused.
+  lock or waiting time. Messages take milliseconds; a node that takes seconds counts as paused.
   Meanwhile a running master extends its lock, and nodes that poll the store do so.
-- The copy that survives a loss is made when the store begins to lose writes, not at each write.
-  Only a few writes are lost, and no seconds pass until then.
-- A node contends for the lock only while that is free; at other times it changes nothing.
+- The store's replica is updated only when the store begins to lose writes, not at each write. Only
+  a few writes are lost, and no time passes between them and the loss.
+- A node asks for the master's lock only while the lock is free; otherwise asking changes nothing.
 - The *grain* says how much one event does:
 
   fine    Subscriptions deliver immediately unless a fault stalls them or pauses the node, so they
@@ -23,10 +23,10 @@ What keeps the worlds small, and is left to the random simulator:
           that does not let the node change its version is done immediately: no other node can tell.
           A process that dies in between is the same as one that dies before, if its request is
           executed after all ("crash unanswered").
-  coarse  A request that only describes its sender (admission, report, attaching) is executed when
-          it is sent: its delay is the same as the delay of what led to it. A node without a version
-          begins to operate as soon as it may. A sleeping node later receives the newest of what it
-          missed under each acting version and each verification.
+  coarse  A request that only describes its sender, such as a report, is executed when it is sent,
+          because delaying it has the same effect as delaying its cause. A node without a version
+          begins to operate as soon as it may. A node that has missed broadcasts later receives only
+          those that no newer one has made obsolete.
 """
 
 from __future__ import annotations
@@ -58,7 +58,10 @@ STRIKES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "
 
 
 class Grain(StrEnum):
-    """How much the explorer does in one event; a coarser grain leaves fewer orders to try."""
+    """How many actions of a node the explorer combines into one event.
+
+    The coarser the grain, the fewer orders of events there are to try.
+    """
 
     FINE = "fine"
     MEDIUM = "medium"
@@ -78,7 +81,7 @@ _IMMEDIATE = {
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """How many faults of each kind may still strike.
+    """How many more faults of each kind the explorer may inject into a cluster.
 
     Attributes:
         crashes, pauses: The crashes and pauses of a node's process.
@@ -109,8 +112,10 @@ class Config:
         with_replica: Whether writes are lost by failovers, or else by a restart of the only server.
         lost_writes: The maximum number of writes that a loss takes.
         begins_before: If given, the search starts when every node has the next version and the
-            master is about to make this kind of commit. That leaves room for more faults.
-        probation: Whether operators have upgraded all nodes during a rollout that has a probation.
+            master is about to store this kind of decision. The shorter search can afford more
+            faults.
+        probation: Whether the upgrade has a trial period, in which new behaviour is on but can
+            still be taken back.
     """
 
     nodes: int = 3
@@ -127,7 +132,11 @@ class Config:
 
 @dataclass(slots=True)
 class SmallWorld:
-    """One state of the explorer: a cluster, its checked history, and the faults that are left."""
+    """One state in the search through all orders of events in a small cluster.
+
+    It consists of the cluster, what the checker of invariants remembers of its past, and the number
+    of faults that may still be injected.
+    """
 
     config: Config
     cluster: ManualCluster
@@ -137,7 +146,10 @@ class SmallWorld:
 
     @property
     def key(self) -> bytes:
-        """A hash that is equal for states that behave alike from now on, given the same faults."""
+        """A hash of this state; it is equal for states from which the same things can happen.
+
+        The number of faults that may still be injected is not part of the hash.
+        """
         return fingerprint(self.cluster, self.observer.remarks(self.cluster), lagging=self.lagging)
 
     @property
@@ -168,10 +180,11 @@ class SmallWorld:
         return moves
 
     def _moves_before_loss(self, moves: list[Move]) -> list[Move]:
-        """Filter the moves to those that matter while the replica lags before a failover.
+        """Return those of `moves` that are worth exploring just before the store loses writes.
 
-        The first move must write something, because one that writes nothing could as well have
-        happened before. After the last lost write, only moves that write nothing remain.
+        In this phase, the store's writes do not reach its replica. The first move must be able to
+        write, because any other could as well have happened earlier. Once the configured number of
+        lost writes is reached, only moves that write nothing remain, and the loss itself.
         """
         lost = self._lost_writes()
         if lost == 0:
@@ -253,9 +266,10 @@ class SmallWorld:
         return self._version(versions[versions.index(str(host.installed)) + 1])
 
     def _before(self, host: Host) -> tuple[Version, Version] | None:
-        """Return the version to which a careful operator may put a node back.
+        """Return the previous release of a node, and the lowest version that release supports.
 
-        That is never below the version at which the node has operated.
+        Return None if there is no previous release, or if it is below the acting version that the
+        node has saved, because a careful operator would not put it back then.
         """
         index = self.config.versions.index(str(host.installed))
         before = self._version(self.config.versions[index - 1]) if index else None
@@ -381,9 +395,10 @@ def formed(config: Config) -> SmallWorld:
 
 
 def _roll_out(cluster: ManualCluster, config: Config) -> None:
-    """Start a rollout that upgrades no node itself, but has a trial period (probation).
+    """Start a rollout that skips every node, only to give the upgrade a trial period.
 
-    In that period, before the acting version rises, new behaviour can still be taken back.
+    The nodes are upgraded from outside. In the trial period (probation), new behaviour is on before
+    the acting version rises, and can still be taken back.
     """
     record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None
@@ -395,7 +410,8 @@ def _roll_out(cluster: ManualCluster, config: Config) -> None:
 def _advance(cluster: ManualCluster, config: Config) -> None:
     """Install the second version everywhere, and run the cluster to where the search begins.
 
-    That is just before the master stores the kind of decision that `config.begins_before` names.
+    The search begins just before the master stores a certain kind of decision, which is configured
+    in `config.begins_before`.
     """
     before, installed = (parse_version(text) for text in config.versions[:2])
     for name in cluster.hosts:

@@ -10,19 +10,28 @@ _WHILE_S = (0.5, 4.0)
 
 
 def lose(fault: Injection) -> bool:
-    """Drop a random share of all network messages for a few seconds."""
+    """Drop a random share of all network messages for a few seconds.
+
+    Always return True, which means that the fault was injected.
+    """
     fault.set_for_a_while(fault.world.network, "loss", fault.rng.choice((0.05, 0.2)), *_WHILE_S)
     return True
 
 
 def duplicate(fault: Injection) -> bool:
-    """Deliver some requests a second time, much later."""
+    """Deliver some requests a second time, much later.
+
+    Always return True, which means that the fault was injected.
+    """
     fault.set_for_a_while(fault.world.network, "duplication", 0.2, *_WHILE_S)
     return True
 
 
 def delay(fault: Injection) -> bool:
-    """Delay all messages, so that some overtake others."""
+    """Delay all network messages for a while, so that some overtake others.
+
+    Always return True, which means that the fault was injected.
+    """
     network = fault.world.network
     network.delay_s = (0.001, fault.rng.choice((0.05, 0.4)))
     fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", CALM_DELAY_S))
@@ -44,7 +53,7 @@ def slow_link(fault: Injection, machine: Machine) -> None:
 
 
 def cut_locks(fault: Injection) -> bool:
-    """Cut one machine off from the servers that vote on the master's lock, except the store.
+    """Cut one machine off from the servers that elect the master, except the store itself.
 
     Return False if the fault could not happen, for example because there are no such servers.
     """
@@ -72,7 +81,10 @@ def reconnect(fault: Injection, machine: Machine) -> None:
 
 
 def part(fault: Injection) -> bool:
-    """Partition the gossip between two halves of the cluster; both reach the store."""
+    """Keep two halves of the cluster from exchanging gossip packets; both still reach the store.
+
+    Return False if the nodes do not gossip.
+    """
     network, places = fault.world.network, sorted(fault.world.machines)
     if not fault.world.config.gossip_s:
         return False
@@ -82,7 +94,10 @@ def part(fault: Injection) -> bool:
 
 
 def disturb_gossip(fault: Injection, flag: str) -> bool:
-    """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while."""
+    """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while.
+
+    Return False if no node is running, or the nodes do not gossip.
+    """
     return fault.world.config.gossip_s > 0 and fault.strike(
         lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
     )

@@ -33,7 +33,10 @@ _CRASH_LOOPS = 0.6
 
 
 def kill(fault: Injection) -> bool:
-    """Kill a random node, and start it again after a few seconds."""
+    """Kill a random node, and start it again after a few seconds.
+
+    Return False if no node is running.
+    """
     return fault.strike(lambda machine: fault.restart(machine, 0.05, 8.0))
 
 
@@ -45,7 +48,10 @@ def kill_and_wipe(fault: Injection, machine: Machine) -> None:
 
 
 def flap(fault: Injection) -> bool:
-    """Kill a random node several times, each soon after it has started again."""
+    """Kill a random node several times, each soon after it has started again.
+
+    Return False if no node is running.
+    """
 
     def die(machine: Machine, again: int = _FLAPS) -> None:
         fault.restart(machine, 0.01, 0.2)
@@ -56,15 +62,18 @@ def flap(fault: Injection) -> bool:
 
 
 def pause(fault: Injection) -> bool:
-    """Pause a random node, for a time that may be shorter or longer than any lock or lease."""
+    """Pause a random node, for a time that may be shorter or longer than any lock or lease.
+
+    Return False if no node is running.
+    """
     return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))
 
 
 def arm(fault: Injection) -> bool:
     """Make the next machine that reaches a randomly chosen crash point crash, pause or fail.
 
-    A crash point is the moment just before or after a node changes something outside itself. The
-    world counts how often these traps are sprung.
+    A crash point is the moment just before or after a node changes something outside itself, such
+    as its disk or the store. The result is always True, because the fault can always be set up.
     """
     (point,) = fault.rng.choices(CRASH_POINTS, _WEIGHTS)
     return arm_at(fault, point)
@@ -74,8 +83,8 @@ def arm_at(fault: Injection, point: str) -> bool:
     """Make the next machine that reaches the named crash point crash, pause or fail there.
 
     A crash point is the moment just before or after a node changes something outside itself. If
-    that change is a decision of the master, an operator may instead forbid the acting version to
-    rise at that moment.
+    that change is a decision of the master, there is a fourth possibility: an operator forbids the
+    acting version to rise at just that moment. The result is always True.
     """
     actions = ["crash", "pause"]
     if not point.endswith(" drain"):  # waiting for operations to end cannot fail
@@ -88,7 +97,10 @@ def arm_at(fault: Injection, point: str) -> bool:
 
 
 def jump_clock(fault: Injection) -> bool:
-    """Make a machine's clock jump forward, as after the machine has slept."""
+    """Make a machine's clock jump forward, as after the machine has slept.
+
+    Return False if no node is running.
+    """
     jump_s = fault.rng.choice((0.5, 3.0, 60.0))
     return fault.strike(
         lambda machine: fault.world.set_clock(machine, drift=machine.drift, jump_s=jump_s)
@@ -96,7 +108,10 @@ def jump_clock(fault: Injection) -> bool:
 
 
 def drift_clock(fault: Injection) -> bool:
-    """Make a random machine's clock run almost 1% too fast or too slow."""
+    """Make a random machine's clock run almost 1% too fast or too slow.
+
+    Return False if no node is running.
+    """
     drift = fault.rng.choice((0.991, 1.009))
     return fault.strike(lambda machine: fault.world.set_clock(machine, drift=drift))
 
@@ -108,13 +123,19 @@ def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, f
 
 
 def fail_callback(fault: Injection) -> bool:
-    """Make a random program's callback for a new acting version fail a few times."""
+    """Make a random program's callback for a new acting version fail a few times.
+
+    Return False if no node is running.
+    """
     times = fault.rng.randint(1, 3)
     return fault.strike(lambda machine: setattr(machine, "callback_fails", times))
 
 
 def hang_callback(fault: Injection) -> bool:
-    """Make a random program's callback for a new acting version take seconds, for a while."""
+    """Make a random program's callback for a new acting version take seconds, for a while.
+
+    Return False if no node is running.
+    """
     hangs_s = fault.rng.choice((1.0, 6.0))
     return fault.strike(
         lambda machine: fault.set_for_a_while(machine, "callback_hangs_s", hangs_s, 1.0, 10.0)
@@ -122,7 +143,10 @@ def hang_callback(fault: Injection) -> bool:
 
 
 def end_program(fault: Injection) -> bool:
-    """Make a supervised program exit, once or after each start for a while."""
+    """Make the program of a random agent exit; sometimes it keeps crashing for a while.
+
+    Return False if no agent runs a program.
+    """
     machines = [machine for machine in fault.world.machines.values() if machine.program]
     if not machines:
         return False
@@ -136,6 +160,8 @@ def end_program(fault: Injection) -> bool:
 def fail_once_everywhere(fault: Injection, counter: str) -> bool:
     """Make the next hook or the next upgrade step fail on each machine.
 
+    Return False if there are no machines.
+
     `counter` is "hook_fails" or "step_fails". A hook is a function, such as a migration, that the
     master runs once for the cluster.
     """
@@ -146,7 +172,7 @@ def fail_once_everywhere(fault: Injection, counter: str) -> bool:
 
 @on_a_machine
 def start_copy(fault: Injection, victim: Machine) -> None:
-    """Start a copy of a running node's machine, with its state directory."""
+    """Clone the machine `victim` with its disk, so that two nodes have the same identity."""
     # A start that the store has not admitted yet would be the same start in the copy.
     if victim.disk.admitted_token == victim.disk.token:
         disk, lost = victim.disk, victim.disk_lost

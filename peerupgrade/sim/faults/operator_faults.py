@@ -72,7 +72,10 @@ _WATCHES = 50  # how often an operator looks for the moment to give up
 
 @on_a_machine
 def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
-    """Restart a random node with a release that is `releases` newer, if there is one."""
+    """Restart a random node with a release that is `releases` newer than its own.
+
+    Return False if no node runs, or if there is no such release.
+    """
     if machine.version + releases >= len(fault.world.versions):
         return False
     fault.restart(machine, 0.05, 1.0)
@@ -82,6 +85,8 @@ def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
 
 def replace_in_place(fault: Injection) -> bool:
     """Install the next release beside a running agent, and let it notice as on SIGHUP.
+
+    Return False if no agent is found that can get a newer release.
 
     Embedded nodes are left out, because their program would have to restart.
     """
@@ -132,7 +137,10 @@ def replace_agent(fault: Injection, machine: Machine) -> None:
 
 
 def replace_all_agents(fault: Injection) -> bool:
-    """Install the next release of peerupgrade on all nodes, one after the other."""
+    """Install the next release of peerupgrade on all nodes, one after the other.
+
+    Return False if there are no machines.
+    """
     for machine in fault.world.machines.values():
         fault.later(0.0, 12.0, partial(_install_next_agent, fault, machine))
     arm_at(fault, fault.rng.choice(_LEVEL_POINTS))
@@ -153,7 +161,10 @@ def release(fault: Injection) -> bool:
 
 
 def freeze(fault: Injection) -> bool:
-    """Freeze all upgrades from now on or a little later, and perhaps end that early."""
+    """Freeze all upgrades from now on or a little later, and perhaps end that early.
+
+    Return False if the store has no cluster yet.
+    """
     world, record = fault.world, fault.world.store.state.record
     if record is None:
         return False
@@ -167,7 +178,10 @@ def freeze(fault: Injection) -> bool:
 
 
 def repartition(fault: Injection) -> bool:
-    """Ask the cluster to split its shared data into another number of parts (partitions)."""
+    """Ask the cluster to split its shared data into another number of parts (partitions).
+
+    Return False if there is no shared data, or the request is refused.
+    """
     world = fault.world
     if not world.config.writes:
         return False
@@ -206,10 +220,10 @@ def roll_back(fault: Injection) -> bool:
 
 
 def stop_for_older(fault: Injection, machine: Machine) -> bool:
-    """Stop a node, and once the store has it as away, install the previous release on it.
+    """Stop a random node, and install the previous release once the store knows of the stop.
 
-    Otherwise the acting version could rise meanwhile and lock the node out (R26). Return False if
-    the node cannot go back.
+    Without that wait, the acting version could rise meanwhile and lock the node out (R26). Return
+    False if the node cannot go back to an older release.
     """
     if machine.version == 0:
         return False
@@ -237,15 +251,20 @@ def _install_older(fault: Injection, machine: Machine) -> None:
 def lower_acting_version(fault: Injection) -> bool:
     """Ask for a downgrade until it is allowed, and later let the acting version rise again.
 
-    Some operators have the older version installed, too. Some bypass the command's check, and leave
-    the refusal to the master.
+    At random, the simulated operator also has the older release installed on the nodes, or skips
+    the command's own check, so that the master must refuse an unsafe downgrade. Return False if the
+    store has no cluster yet.
     """
     _ask_for_downgrade(fault, _ASKS)
     return fault.world.store.state.record is not None
 
 
 def refuse_downgrade(fault: Injection) -> bool:
-    """Let a program refuse the switch to an older version, until the operator gives up."""
+    """Start a downgrade that one random program fails to follow, and abort the rollout later.
+
+    The program's callback fails for every older version. Return False if no node runs, or if the
+    store has no cluster yet.
+    """
     machine = fault.pick_machine(alive=True)
     if machine is None:
         return False
@@ -282,7 +301,10 @@ def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | Star
 
 
 def orchestrate(fault: Injection) -> bool:
-    """Start a simulated script that upgrades one node after the other, asking permission first."""
+    """Start a simulated script that upgrades one node after the other, asking permission first.
+
+    Return False if no further script can be started.
+    """
     working = fault.world.orchestrators
     free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
     if not free:
@@ -338,9 +360,9 @@ def _carefully(fault: Injection) -> Strategy:
 
 
 def _doubt(fault: Injection, looks: int) -> None:
-    """Wait for a rollout's trial period (probation), and perhaps roll back or pause during it.
+    """Perhaps roll back or pause a rollout while its new behaviour is on trial (probation).
 
-    The cluster is looked at up to `looks` more times.
+    If that does not happen now, this function runs again after a delay, up to `looks` more times.
     """
     record = fault.world.store.state.record
     if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
@@ -360,7 +382,10 @@ def _windows(fault: Injection) -> tuple[str, ...]:
 
 
 def roll_out_bad(fault: Injection) -> bool:
-    """Start a rollout of a bad version: the probes fail wherever it is installed."""
+    """Start a rollout of a bad version, whose health probes fail wherever it is installed.
+
+    Return False if nothing would check the release, or no rollout was started.
+    """
     world = fault.world
     if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
         return False
@@ -374,6 +399,8 @@ def roll_out_bad(fault: Injection) -> bool:
 
 def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
     """Start a rollout whose installations may go wrong, and usually roll it back later.
+
+    Always return True, which means that the fault was injected.
 
     An installation can end in another version, or leave a version that cannot be read. If the
     rollout is refused, it is tried up to `asks` more times.
@@ -390,6 +417,8 @@ def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
 
 def give_up_a_takeover(fault: Injection) -> bool:
     """Start a rollout, and abort it or skip a node just as a new release starts beside the old.
+
+    Always return True, which means that the fault was injected.
 
     That moment is so short that an abort at a random time almost never meets it.
     """
@@ -415,7 +444,10 @@ def _give_up_when_installed(fault: Injection, looks: int) -> None:
 
 
 def pause_rollout(fault: Injection) -> bool:
-    """Pause the rollout for a while."""
+    """Pause the rollout for a while.
+
+    Return False if the pause is refused.
+    """
     paused = fault.world.command(commands.PauseRollout("operator", "looking"))
     if paused:
         fault.later(0.5, 5.0, partial(fault.world.command, commands.ResumeRollout("operator")))
@@ -423,7 +455,10 @@ def pause_rollout(fault: Injection) -> bool:
 
 
 def retry_or_skip(fault: Injection) -> bool:
-    """Retry a node's upgrade, or skip a node."""
+    """Retry the upgrade step of a random node in the rollout, or else skip that node.
+
+    Return False if there is no rollout, or if the command is refused.
+    """
     world, record = fault.world, fault.world.store.state.record
     if record is None or record.rollout is None or not world.machines:
         return False
@@ -435,7 +470,10 @@ def retry_or_skip(fault: Injection) -> bool:
 
 
 def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
-    """Abort the rollout, and perhaps send a second, differing abort later, even after its end."""
+    """Abort the rollout, with or without a `rollback`; return False if that is refused.
+
+    Sometimes a second abort with random options follows, possibly after the rollout has ended.
+    """
     other = commands.AbortRollout(
         "operator", rollback=fault.rng.random() < 0.5, now=_hurries(fault)
     )
@@ -451,7 +489,10 @@ def _hurries(fault: Injection) -> bool:
 
 
 def leave(fault: Injection) -> bool:
-    """Make a random node leave the cluster, and start it again a few seconds later."""
+    """Make a random node leave the cluster, and start it again a few seconds later.
+
+    Return False if no node is running.
+    """
     if fault.rng.random() < _ARMED:
         arm_at(fault, fault.rng.choice(_LEAVE_POINTS))
 
@@ -470,7 +511,7 @@ def mark_away(fault: Injection, machine: Machine) -> None:
 
 
 def join(fault: Injection) -> bool:
-    """Add a node of any version, even one that cannot join."""
+    """Start a new node with a random release, which may be too old to join; return True."""
     machines = fault.world.machines
     newest = max((machine.version for machine in machines.values()), default=0)
     machine = fault.world.add(f"j{len(machines)}", fault.rng.randint(0, newest))
@@ -488,7 +529,10 @@ def resign(fault: Injection) -> bool:
 
 
 def hold(fault: Injection) -> bool:
-    """Hold back the acting version as an operator, and release the hold after a while."""
+    """Hold back the acting version as an operator, and release the hold after a while.
+
+    Return False if the store is down.
+    """
     if not fault.world.store.up:
         return False
     fault.world.execute(SetHold("operator", "looking"), "operator")
@@ -497,7 +541,10 @@ def hold(fault: Injection) -> bool:
 
 
 def hold_for_a_while(fault: Injection) -> bool:
-    """Keep the acting version from rising, by an order that expires within a few seconds."""
+    """Keep the acting version from rising, by an order that expires within a few seconds.
+
+    Return False if the store is down.
+    """
     if not fault.world.store.up:
         return False
     until_ms = fault.world.store.now_ms(fault.world.agenda.now_s) + fault.rng.randint(200, 4000)
@@ -506,7 +553,10 @@ def hold_for_a_while(fault: Injection) -> bool:
 
 
 def exclude_stopped(fault: Injection) -> bool:
-    """Exclude a node whose process is certainly stopped."""
+    """Exclude a node whose process is certainly stopped.
+
+    Return False if no such member is found, or the store is down.
+    """
     machine = fault.pick_machine(alive=False)
     if machine is None or fault.world.is_running(machine.name):
         return False
@@ -516,6 +566,8 @@ def exclude_stopped(fault: Injection) -> bool:
 @on_a_machine
 def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
     """Ask to exclude a random running node, without confirming that it has stopped.
+
+    Return False if no running member is found, or the store is down.
 
     The store must refuse unless the node's lease has ended (R7).
     """

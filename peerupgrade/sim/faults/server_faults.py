@@ -9,7 +9,10 @@ from peerupgrade.sim.machines.observed import PartitionRestarted, WritesLost
 
 
 def restart(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill the store and restart it; with `loses_writes`, as in a failover to a lagging replica."""
+    """Kill the store and restart it; with `loses_writes`, as in a failover to a lagging replica.
+
+    Return False if the store is already down.
+    """
     world, store = fault.world, fault.world.store
     if not store.up:
         return False
@@ -28,7 +31,11 @@ def restart(fault: Injection, *, loses_writes: bool) -> bool:
 
 
 def split(fault: Injection) -> bool:
-    """Promote the replica while some machines still reach only the old primary."""
+    """Fail the store over to its replica, while some machines keep using the old primary.
+
+    This split brain ends after a few seconds. Return False if the store is down or has no replica,
+    or if there are no machines.
+    """
     world = fault.world
     machines = list(world.machines.values())
     if not (world.store.with_replica and world.store.up and machines):
@@ -51,20 +58,29 @@ def split(fault: Injection) -> bool:
 
 
 def rename(fault: Injection) -> bool:
-    """Change the store's Redis replication id, as a promotion does, but break no connection."""
+    """Change the store's Redis replication id, as a promotion does, but break no connection.
+
+    Always return True, which means that the fault was injected.
+    """
     fault.world.store.rename()
     return True
 
 
 def wipe(fault: Injection) -> bool:
-    """Empty the store (FLUSHALL)."""
+    """Empty the store (FLUSHALL).
+
+    Always return True, which means that the fault was injected.
+    """
     fault.world.store.wipe()
     fault.world.observe(fault.world, WritesLost())
     return True
 
 
 def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill a random server of the shared data, and restart it, optionally losing last writes."""
+    """Kill a random server of the shared data, and restart it, optionally losing last writes.
+
+    Return False if no such server is running.
+    """
     running = [store for store in fault.world.partitions if store.up]
     if not running:
         return False
@@ -92,7 +108,10 @@ def lose_replica_of_partition(fault: Injection) -> bool:
 
 
 def fill_partition(fault: Injection) -> bool:
-    """Fill the memory of one server of shared data, so that it refuses writes for a while."""
+    """Fill the memory of one server of shared data, so that it refuses writes for a while.
+
+    Return False if the store itself holds all shared data.
+    """
     if not fault.world.partitions:
         return False
     fault.set_for_a_while(fault.rng.choice(fault.world.partitions), "full", True, 0.5, 5.0)
@@ -100,13 +119,19 @@ def fill_partition(fault: Injection) -> bool:
 
 
 def fill(fault: Injection) -> bool:
-    """Fill the store's memory: it refuses writes for a while."""
+    """Fill the store's memory: it refuses writes for a while.
+
+    Always return True, which means that the fault was injected.
+    """
     fault.set_for_a_while(fault.world.store, "full", True, 0.5, 5.0)
     return True
 
 
 def lose_replica(fault: Injection) -> bool:
-    """Cut off the replica: no write is durable for a while."""
+    """Cut off the store's replica for a while, so that new writes would not survive a failover.
+
+    Return False if the store has no replica.
+    """
     if fault.world.store.with_replica:
         fault.unset_for_a_while(fault.world.store, "replica_up", 0.5, 5.0)
     return fault.world.store.with_replica
@@ -115,7 +140,7 @@ def lose_replica(fault: Injection) -> bool:
 def jump_clock(fault: Injection) -> bool:
     """Make the store's clock jump forward, so that keys expire early.
 
-    This is skipped if nodes have leases, because leases trust that clock.
+    Do nothing and return False if nodes have leases, because leases trust that clock.
     """
     if fault.world.config.lease_s:
         return False
@@ -124,10 +149,11 @@ def jump_clock(fault: Injection) -> bool:
 
 
 def lose_lock_server(fault: Injection, *, amnesia: bool) -> bool:
-    """Make a lock server hang for a while or, with `amnesia`, lose all its state.
+    """Make one of the servers that elect the master hang or, with `amnesia`, lose its state.
 
-    An emptied server stays down for the lock's whole time to live, as Redlock requires. It has also
-    forgotten the epoch, which must still never be used twice (R30).
+    An emptied server stays down for the whole lifetime of the master's lock, as the Redlock
+    algorithm requires. It has also forgotten the number of the last master's term, which tests that
+    no such number is used twice (R30). Return False if the store is the only such server.
     """
     if not fault.world.locks:
         return False

@@ -82,7 +82,7 @@ class SimApplication:
             operations.end(behaviour)
 
         def write_to(reply: Reply) -> None:
-            """Write only if the document has not changed since it was read."""
+            """Write the fetched document, on condition that it has not changed since the fetch."""
             stored = reply.documents[0] if isinstance(reply, Fetched) else None
             expected = replace(put, expect=stored.stamp if stored is not None else 0)
             self.network.request(machine, requests.Write(origin, COLLECTION, (expected,)), answered)
@@ -128,8 +128,9 @@ class SimApplication:
     def drain(self, machine: Machine, effect: Drain) -> None:
         """Tell the node once its program's operations under the previous version have ended.
 
-        Only then may the node confirm a new acting version (R15), or that it no longer uses new
-        behaviour that was on trial (R37).
+        Only then may the node confirm a new acting version to the cluster (R15). The same applies
+        when the trial of a new version is called off, and the node confirms that it has stopped
+        using it (R37).
         """
         operations, behaviour = machine.operations, effect.behaviour
         report = partial(

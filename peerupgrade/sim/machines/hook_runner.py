@@ -1,6 +1,10 @@
 """Simulates hooks: functions, such as migrations, that the master runs once for the cluster.
 
-A hook (`before` or `migration`) works in units that are saved one by one.
+A hook runs before or after the acting version rises. It works in units, and saves its progress
+after each, so that another machine can continue from there. It fails when an injected fault makes
+it fail, or when the store refuses to save its progress. A simulated hook deliberately keeps running
+after its master was replaced or has cancelled it. That tests that the store refuses its progress
+then.
 
 Another machine can continue from the last saved unit. A hook fails when a fault makes it fail, or
 when the store refuses its save. A hook that is no longer wanted continues all the same: the store

@@ -1,7 +1,8 @@
 """Virtual time, machines and servers: the base that every part of the simulated world uses.
 
-The kernel feeds inputs to the nodes and passes their effects to `perform`, which the composed world
-implements. So the parts depend on the kernel, and not on each other.
+The kernel feeds inputs to the nodes, and passes the actions that they ask for to its method
+`perform`, which the subclass `World` implements. So the parts of the simulator, such as the
+network, depend only on the kernel, and not on each other.
 """
 
 from __future__ import annotations
@@ -38,17 +39,20 @@ class WorldConfig:
     """The size and the settings of a simulated cluster.
 
     Attributes:
-        before, migrations: The versions for which programs have hooks, by phase.
+        before: The versions for which programs have a function that runs once before the acting
+            version rises.
+        migrations: The versions for which they have a function that runs once after that.
         supervision: The health rules for programs that agents run, or None if they run none.
         gossip_s: The seconds from one gossip probe to the next, or 0 for no gossip.
         writes: Whether programs have shared data. Only without it can the cluster downgrade.
-        prepares: The nodes with a prepare step.
+        prepares: The nodes whose upgrade begins with a prepare step, such as a download.
         checks: The measurements after the upgrade of a node. A bad release measures 1, others 0.
-        bake_s: The bake time. If it is not 0, a container platform runs the nodes: all are
-            ephemeral, and some are observers.
+        bake_s: How long all nodes must run a release before the acting version rises. If it is not
+            0, the nodes run in containers without a fixed name or a disk, and some only follow the
+            acting version.
         takes_over: Whether agents start a new release beside the one that serves.
-        lasting_switches: Whether an agent's switch of version changes something that outlives the
-            agent.
+        lasting_switches: Whether an agent switches its program's version with a command whose
+            effect remains after the agent restarts.
     """
 
     nodes: int = 5
@@ -87,10 +91,11 @@ class Kernel(ABC):
 
     Attributes:
         rng: The only source of randomness.
-        places: The server of each partition of the shared data.
+        places: The server for each part of the shared data.
         observe: Is called after everything that happens, to check the invariants.
-        traps, sprung: For each crash point, the fault that waits there, and how often one has
-            struck.
+        traps: The faults that wait for a node to reach a certain moment, such as just before a
+            write to disk, by the name of that moment.
+        sprung: How often such a fault has happened, by the same name.
         trace, story: Every event, and a summary for people. Both are empty unless `tracing` is set.
         bad_release: The version whose programs are unhealthy, if any.
     """
@@ -212,7 +217,11 @@ class Kernel(ABC):
                 action()
 
     def act_when_awake(self, machine: Machine, life: int, action: Callable[[], None]) -> None:
-        """Run an action now, or after the node's pause; drop it if process `life` has ended."""
+        """Run an action of a machine's node now or, if the node is paused, when it resumes.
+
+        `life` is the number of the node's process. If that process has ended, the action is
+        dropped.
+        """
         if machine.life != life:
             return
         if machine.paused(self.agenda.now_s):
@@ -263,10 +272,11 @@ class Kernel(ABC):
         ]
 
     def expect_report(self, machine: Machine) -> None:
-        """Note that the store cannot know yet what is installed on the machine.
+        """Note that the store may not know a machine's installed version, as after a start.
 
-        The store knows once the node has had three answers: one may be to an earlier request, and
-        one to a read of the cluster record; the third is to the report.
+        The checks expect the store to know the version once the node has had three more answers
+        from it. The first may belong to an earlier request, and the second to a read of the
+        cluster's state. The third then answers the node's report of the version.
         """
         machine.answers_due = _REPORT_ANSWERS
 
@@ -316,7 +326,10 @@ class Kernel(ABC):
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
     def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:
-        """Trigger and return the fault that waits "before" or "after" a node's action, if any."""
+        """Trigger the fault that is set for the moment "before" or "after" a node's action.
+
+        Return that fault, which happens only once, or None if none is set.
+        """
         name = deed(effect)
         trap = self.traps.pop(f"{when} {name}", None) if name else None
         if trap is None:

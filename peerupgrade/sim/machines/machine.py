@@ -30,8 +30,8 @@ class Link:
         bus_cut, bus_reorders: Broadcasts are lost, or arrive out of order.
         delay_s: The extra delay of every message.
         mute, deaf: Gossip from this machine, or to it, is lost.
-        abandoned: An old primary that this machine still uses.
-        cut_until_s: When the machine was last cut off.
+        abandoned: The store's old primary, if this machine still uses it after a failover.
+        cut_until_s: When the machine's last disconnection ended.
         bus_free_s: When the last broadcast arrives; the next one comes later.
         member_messages: The broadcasts about members that are on their way.
     """
@@ -62,27 +62,39 @@ class Link:
 
 @dataclass(slots=True)
 class GuardedOperations:
-    """Counts a simulated program's running requests by the version that each keeps to its end."""
+    """Counts a simulated program's running requests, by the version under which each began.
+
+    A request keeps that version until it ends, even if the acting version changes.
+    """
 
     running: Counter[Behaviour] = field(default_factory=Counter)
     waiting: list[tuple[Behaviour, Callable[[], None]]] = field(default_factory=list)
 
     @property
     def provisional(self) -> Version | None:
-        """The newest version that a running request uses on trial before it is active, or None."""
+        """The newest version that a running request uses on trial, or None if there is none.
+
+        A version is on trial while its behaviour is on although the acting version has not risen
+        yet.
+        """
         shown = (behaviour.provisional for behaviour, count in self.running.items() if count)
         return max(filter(None, shown), default=None)
 
     def drained(self, behaviour: Behaviour) -> bool:
         """True if all running requests of the program use the given version's behaviour.
 
-        Until then, a node must not confirm a new acting version (R15), or that it no longer uses
-        new behaviour that was on trial (R37).
+        A node waits for this before it confirms a new acting version to the cluster (R15). It also
+        waits before it confirms that it has stopped using a version whose trial was called off
+        (R37).
         """
         return all(not count or other == behaviour for other, count in self.running.items())
 
     def end(self, behaviour: Behaviour) -> None:
-        """End one operation, and call the callbacks that waited for old operations to finish."""
+        """Count one request of the program as finished; `behaviour` is the version that it used.
+
+        If it was the last request with an outdated version, call the callbacks that waited for
+        that.
+        """
         self.running[behaviour] -= 1
         waiting = []
         for kept, callback in self.waiting:
@@ -100,27 +112,27 @@ class Machine:
     Attributes:
         name: The name of the node.
         version: The index of the installed version in the world's list.
-        has_program: Whether the node is embedded in a program. Otherwise it is an agent, which has
-            no codec and writes no shared data.
+        has_program: Whether the node is embedded in a program. Otherwise it is an agent, which
+            neither writes nor converts shared data.
         place: The address, which tells two machines with the same name apart.
-        level: The highest protocol level that the installed release of peerupgrade speaks.
+        level: The newest version of peerupgrade's own protocol that the machine speaks.
         life: The number of the process. Events for an earlier process are dropped.
         drift, drift_since_s, clock_was_s: The pace of the clock, since when it has had that pace,
             and what it showed then.
         callback_fails, hook_fails, step_fails: How many more times each of these fails.
         refuses_older: Whether the callbacks fail in every switch to an older version.
         switched_to: The version to which the callbacks last switched, or "" after a failure.
-        answers_due: How many more answers the node needs before the store must know what is
-            installed; see `Kernel.expect_report`.
+        answers_due: How many more answers the node must get from the store before the checks expect
+            the store to know the installed version.
         older_unreported: Whether an older release was installed that the store does not know of.
         unhealthy: Whether the program's probes fail, whatever is installed.
         installs: Whether the node installs releases in a rollout; otherwise an operator does.
-        observes: Whether the node is an observer.
+        observes: Whether the node only follows the acting version, and never causes it to rise.
         install_ends: By how many releases the next installation misses the requested one. With 0,
             it leaves an unreadable version; with None, it works.
         spoiled: The version that was installed when an installation left something unreadable.
         program: The number of the program's process that the agent runs, or 0 if there is none.
-        placing: The cluster record from which the process knows where shared data is.
+        placing: The copy of the cluster's state that tells the node which servers hold shared data.
         saved_until_s: When the last write to disk ends; writes keep their order.
         timers: The token of each timer that is set.
         removed_copies: The tokens of removed machines that had the same node name.
@@ -168,7 +180,7 @@ class Machine:
 
     @property
     def levels(self) -> tuple[int, int]:
-        """The lowest and highest level of peerupgrade's own protocol that this machine speaks."""
+        """The oldest and newest version of peerupgrade's own protocol that this machine speaks."""
         lowest = LOWEST_LEVEL if self.level <= HIGHEST_LEVEL else self.level - 1
         return lowest, self.level
 
@@ -185,8 +197,8 @@ class Machine:
 def operating_node(membership: Membership, draining: Version | None) -> OperatingNode:
     """Summarize an operating node's identity and versions for the checks of the invariants.
 
-    `draining` is the version whose new behaviour was on trial and is still used by running
-    requests, if any.
+    `draining` is a version whose trial has ended, but whose behaviour some running requests still
+    use, or None.
     """
     config, record = membership.config, membership.record
     assert membership.operating is not None

@@ -169,7 +169,10 @@ class Network:
             self.world.agenda.after(self.delay(machine) * 20, arrive_again)
 
     def _learn(self, machine: Machine, record: ClusterRecord | None) -> None:
-        """Update a machine's idea of where shared data is, as a real node does from each reply."""
+        """Update which servers a machine believes to hold shared data, from the cluster's state.
+
+        A real node does the same with the state (`record`) in each reply of the store.
+        """
         if record is not None:
             machine.placing = latest_placing(machine.placing, record)
 
@@ -250,7 +253,8 @@ class Network:
     def subscribe(self, machine: Machine, *, members: bool) -> None:
         """Subscribe a machine to the store's broadcasts, and retry until that succeeds.
 
-        With `members`, this is the channel about members, otherwise that of the cluster record.
+        With `members`, subscribe to the changes of members. Otherwise subscribe to the changes of
+        the cluster's state, such as its acting version.
         """
         life, link = machine.life, machine.link
 

@@ -62,7 +62,10 @@ class StepBegins:
 
 @dataclass(frozen=True, slots=True)
 class StepRan:
-    """A step of a node upgrade was done, whether or not the node learns it."""
+    """A simulation event: a step of a node's upgrade has taken effect on its machine.
+
+    The node may never learn of it, for example because it crashes first.
+    """
 
     machine: Machine
     order: TurnStepOrder
@@ -74,8 +77,8 @@ class Reading:
 
     Attributes:
         found: The number of the write that the document contains, or None if there is no document.
-        began: How often writes had been lost, and how often the key had been written, when the read
-            began.
+        began: Two counts from the start of the read: how often the store had lost writes, and how
+            many values the key had had. They determine which values the read may return.
     """
 
     key: str

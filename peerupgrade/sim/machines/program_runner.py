@@ -1,4 +1,4 @@
-"""Simulates the programs that agents run while their node operates or awaits the store."""
+"""Simulates the programs that agents run, with their starts, crashes and restarts."""
 
 from __future__ import annotations
 

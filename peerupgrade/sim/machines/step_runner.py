@@ -1,10 +1,11 @@
-"""Node upgrades: the steps of a rollout that run on each machine.
+"""Simulates the steps of a node's upgrade, such as drain, install and restart, on each machine.
 
-A step fails when a fault makes it fail. A program runs new software after its restart; an agent
-reads the installed version while it runs. A check whether a step was done sometimes has no result.
-An installation can end in any version, or in one that an agent cannot read; a rollback's cannot.
-If a release starts beside the one that serves, it counts only once it has taken over, and an
-unhealthy one never does.
+A step fails when an injected fault makes it fail. An embedded node notices a new release only after
+its restart, whereas an agent reads the installed version while it runs. After an interruption, the
+check whether a step was done sometimes has no result. A faulty installation can leave any version,
+or one that cannot be read, but the installation of a rollback always works. A release that starts
+beside the serving one counts as running only once it has taken over the clients, which an unhealthy
+release never does.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ class StepRunner:
     """Simulates the steps of node upgrades, such as drain and install, on all machines.
 
     Attributes:
-        ran: The machine, node upgrade (turn), step and attempt of every step that was done.
+        ran: The steps that were done, each as its machine, the id of the node's upgrade, the step
+            and the attempt number.
         running: The step that each machine runs now.
     """
 
@@ -75,7 +77,7 @@ class StepRunner:
             self.world.feed_result(machine, effect, TurnStepEnded(order, outcome))
 
     def _is_rejected(self, machine: Machine, work: TurnProgress) -> bool:
-        """True if a release that starts beside another one does not become healthy."""
+        """True if this step starts an unhealthy new release beside the one that serves."""
         if work.step is not TurnStep.RESTART or not _takes_over(machine) or work.is_undoing:
             return False
         return bool(self.world.why_unhealthy(machine))
