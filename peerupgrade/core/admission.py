@@ -1,7 +1,7 @@
-"""Admission by version: one rule for the store, plans and forecasts.
+"""The rule that decides from a node's versions whether it may join the cluster.
 
-`adapters/redis/lua/admit.lua` implements the same rule inside Redis; the contract suite compares
-the two.
+The store, plans and forecasts all follow it. `adapters/redis/lua/admit.lua` implements the same
+rule inside Redis; the contract tests compare the two.
 """
 
 from __future__ import annotations

@@ -199,7 +199,7 @@ class NodeCore:
         return clone
 
     def _older_nodes(self) -> list[str]:
-        """Return the nodes that respond and have another version, as far as gossip knows them."""
+        """Return the names of reachable nodes whose installed version differs from this node's."""
         assert self.gossip is not None
         installed = str(self.membership.config.installed)
         return [
@@ -557,5 +557,5 @@ class NodeCore:
 
 
 def _replaces(record: ClusterRecord, known: ClusterRecord | None) -> bool:
-    """True if `record` is newer than the known one, or belongs to another cluster."""
+    """True if a cluster record should replace the `known` one: it is newer, or of a new cluster."""
     return known is None or record.generation != known.generation or is_newer(record, known)

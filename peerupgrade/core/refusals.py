@@ -64,10 +64,10 @@ def replaced_message(name: str, address: str, other: Member | None) -> tuple[str
 
 
 def other_store_error(name: str, was: str, now: str) -> RefusedError:
-    """Return the error for a node whose saved cluster is in another store than its settings say.
+    """Return the error for a node that is configured with another store than its cluster is in.
 
-    `was` is the place of the store that last admitted the node. `now` is the place in its settings,
-    or "" if they give none.
+    `was` is the address of the store that last admitted the node, as saved on its disk. `now` is
+    the address in its settings, or "" if they give none.
     """
     here = f"but the store at {now} does not have it" if now else "but no store is given"
     back = f"give --store {was} again" if "://" in was else "start the node without a store again"

@@ -1,9 +1,10 @@
 """Finds out whether all shared data has been converted.
 
 Theory of operation: no message reports the progress of a conversion, so the master polls it. Once
-the counters show no older document, it has each collection scanned from start to end on one server
-process. The data version rises after that, and after the replicas have confirmed everything that
-was written until the end of the scans (R18).
+the counters show no older document, it has each collection scanned from start to end, without a
+restart of the server in between. The master then raises the data version, which promises that no
+older data is left. It first waits until the replicas have confirmed everything that was written
+until the end of the scans (R18).
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ class ConversionWatch:
     def commit_begins(self, snapshot: Snapshot, *, proves_data: bool) -> None:
         """Note that the master is about to write a decision to the store.
 
-        With `proves_data`, the replicas' confirmation of that write will prove that they also have
-        all converted documents, which were written earlier.
+        `proves_data` says that the write has a second purpose. Once the store's replicas confirm
+        it, they must also have all converted documents, because those were written earlier.
         """
         self._confirming = _scope_of(snapshot) if proves_data else None  # mutant: R18b
 
@@ -70,7 +71,11 @@ class ConversionWatch:
         return self._scanned if self._scope == _scope_of(snapshot) else frozenset()
 
     def is_durable(self, snapshot: Snapshot) -> bool:
-        """True if the replicas have all writes up to the end of the scans for older documents."""
+        """True if the store's replicas have confirmed all converted documents.
+
+        That covers every write until the end of the scans that found no document in an older
+        format.
+        """
         return self._confirmed == _scope_of(snapshot)
 
     def next_request(
@@ -78,7 +83,9 @@ class ConversionWatch:
     ) -> ReadSnapshot | Audit | None:
         """Return the master's next request to check that all shared data is converted.
 
-        None means that the conversion is not far enough, so the master should poll again later.
+        The request either reads the store's counters of documents, or scans a collection for
+        documents in older formats. None means that no collection is ready for a scan, so the master
+        should poll again later.
         """
         if not self.has_current_counters(snapshot):
             return ReadSnapshot()

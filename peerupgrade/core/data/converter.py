@@ -1,17 +1,18 @@
 """Conversion of shared data on this node.
 
 Theory of operation: converting data and deciding that all is converted are separate tasks. Any
-operating node that has the codec of a collection may convert it. It requests a share from the
-store, converts it, and returns the result with its next request. These requests are fenced like any
-write (R8), and refused unless all members have settled (R13). The store gives the shares of a
-collection to one node at a time. If that node stops, the next one continues from the last
-checkpoint.
+operating node that has the conversion functions (the codec) of a collection may convert it. It
+requests a share, a batch of documents, from the store, converts it, and returns the result with its
+next request. Like any write, these requests are refused if the node's membership or acting version
+is outdated (R8). They are also refused until all members have confirmed the acting version (R13).
+The store gives the shares of a collection to one node at a time. If that node stops, the next one
+continues from the last checkpoint.
 
 The master decides from the store's counters and from a scan (`completion`), for which it needs no
 codec. So an agent without a program can be master, although it converts nothing.
 
 A node goes through its collections one after the other, and starts again after a pause, until the
-data version has risen.
+master has declared all data converted.
 """
 
 from __future__ import annotations
@@ -62,8 +63,8 @@ class Converter:
     ) -> list[Effect]:
         """Start or stop converting shared data. This is called after every input.
 
-        `due` is the membership and acting version under which this node should convert now, or None
-        if it should not. `record` is the cluster record on its disk.
+        `due` identifies this node's registration and the acting version to convert for. It is None
+        if the node should not convert now. `record` is the cluster record on the node's disk.
         """
         if due == self._origin:
             return []
@@ -121,9 +122,10 @@ class Converter:
     def _is_forgotten(self, format_: Version | None) -> bool:
         """True for a format so old that all its documents should have been converted already.
 
-        Such a format is below the cluster's data version, and only a server that has lost writes
-        still has documents in it. No member need be able to read them. They are converted
-        nevertheless. If that fails, the document is set aside ("parked"), and an operator is told.
+        Such a format is older than the data version, which promises that no older data is left. It
+        can reappear only if a server has lost writes. Converting such a document is still
+        attempted, although no member need support its format. If that fails, the document is set
+        aside, and an operator is told.
         """
         return format_ is not None and self._oldest is not None and format_ < self._oldest
 
@@ -144,7 +146,7 @@ class Converter:
         return self._request_share(share, done)
 
     def _next_collection(self, now: float) -> list[Effect]:
-        """Continue with the next collection, or check again later."""
+        """Go on to convert the next collection; after the last one, check again later."""
         self._queue = self._queue[1:]
         return self._request_share() if self._queue else [self._check_later(now)]
 

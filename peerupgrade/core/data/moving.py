@@ -1,9 +1,9 @@
-"""How the master moves documents to the partitions of a new layout (R39).
+"""How the master moves shared data when the number of its partitions changes (R39).
 
-Theory of operation: the store carries out each request on its own servers, so the documents do not
-pass through the decisions here. These only remember how far each part of the old layout is. A new
-master starts again at the beginning, and finds less there. After each request there is a pause, so
-that the application is not slowed down much, unless the setting `conversion_pace` is `full`.
+Theory of operation: each request moves some documents, which never pass through this module. It
+only remembers how far each old partition has been emptied. A new master starts again at the
+beginning, and finds only the documents that are left. After each request there is a pause, so that
+the application is not slowed down much, unless the setting `conversion_pace` is `full`.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class MoveWatch:
         self.not_before_s = now + pause_s
 
     def is_complete(self, snapshot: Snapshot) -> bool:
-        """True once all old partitions have been seen empty, so that the move is complete."""
+        """True once all documents have been moved to new partitions, so the old ones are empty."""
         record = snapshot.record
         if record is None or not record.is_moving or snapshot.unmoved is None:
             return False

@@ -2,8 +2,8 @@
 
 Theory of operation: the rate, in documents per second, grows slowly while the application's
 commands are about as fast as at rest. It is halved when they become clearly slower. The size of a
-share follows the rate, because a share blocks the event loop and the server while it is processed.
-Without measurements of the application, a node converts a third of the time.
+batch follows the rate, because a batch blocks the event loop and the server while it is processed.
+Without measurements of the application, a node spends a third of its time on converting.
 """
 
 from __future__ import annotations

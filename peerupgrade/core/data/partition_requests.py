@@ -97,10 +97,11 @@ def concerns_partitions(request: Request) -> bool:
 
 
 def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
-    """Split a request into questions to the servers that it concerns, as a generator.
+    """Return a generator that carries out a request on the store and the servers of shared data.
 
-    The generator yields questions, is sent their replies, and returns the reply to the whole
-    request. `record` is the newest known cluster record. If it is outdated, the replies correct it.
+    The generator yields lists of requests to single servers, is sent their replies, and returns the
+    reply to the whole request. `record` is the newest known cluster record, which says where the
+    data is. If the servers' replies show that it is outdated, a newer one is used.
     """
     match request:
         case Write():
@@ -128,11 +129,11 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
 
 
 def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> ClusterRecord:
-    """Return whichever of two cluster records tells on which servers the shared data is now.
+    """Choose which of two cluster records to use for finding the servers of shared data.
 
-    `record` was just received, and `known` is the one used so far. A store can lose its latest
-    record. The lost record still counts until the store has been verified again, or another cluster
-    has formed there.
+    `record` was just received, and `known` is the one used so far. The newer one is chosen. If the
+    store has lost writes, `known` can be newer than what the store now sends. It then stays in use
+    until the store is trusted again, or another cluster has formed there.
     """
     if known is None:
         return record
@@ -176,7 +177,10 @@ def _ask(place: Place | None, request: ServerRequest) -> Dialogue[Reply]:
 
 
 def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
-    """Write documents to their partition, and try again if the layout has changed meanwhile."""
+    """Write documents to the partition of shared data that holds their keys.
+
+    The write is repeated with a newer cluster record if the data was partitioned anew meanwhile.
+    """
     renewed: int | None = None  # the layout for which a refusal has been looked into
     copied = set[int]()  # changes whose documents were copied
     while not record.is_closed:
@@ -203,7 +207,7 @@ def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
 def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
     """Return the partition that holds all keys of a write; `Scattered` if there are several.
 
-    None stands for the cluster's own store.
+    The result is None if the data is not partitioned, and so is in the cluster's own store.
     """
     places: dict[Place | None, str] = {}  # -> the first key there
     for change in request.changes:
@@ -316,13 +320,13 @@ class _Position(Struct, frozen=True):
 
 
 def _first_places(layout: Layout, first: int = 0) -> _Position:
-    """Return the position at which a scan of the partitions from `first` on begins."""
+    """Return the starting cursors for scanning a group of partitions, from number `first` on."""
     at = _Position(layout, first, ())
     return replace(at, cursors=(_START,) * len(at.places))
 
 
 def is_elsewhere(cursor: str, following: str) -> bool:
-    """True if the `following` cursor of a scan is in other partitions than `cursor`."""
+    """True if a scan of shared data has moved on to other partitions between two cursors."""
     where = cursor.partition(":")[0]
     return where.startswith(_NAMES_PLACE) and where != following.partition(":")[0]
 
@@ -351,7 +355,8 @@ def _cursor(at: _Position) -> str:
 def _ask_part(request: Convert | Audit, record: ClusterRecord) -> Dialogue[Reply]:
     """Send a request to convert or scan documents to the partition that holds them.
 
-    If the partition refuses a conversion, it gets the current cluster record and is asked again.
+    A partition may refuse a conversion because its copy of the cluster record is outdated. It is
+    then sent the current record, and asked again.
     """
     collection, partition = split_part_name(request.collection)
     if partition is None:
@@ -421,7 +426,10 @@ def _read_pages(
 
 
 def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, str]]]:
-    """Copy documents to their new partitions; return collection and key of the durable copies."""
+    """Copy documents to their new partitions, and return those that are now safely there.
+
+    The result has the collection and key of each copy that the replicas have confirmed.
+    """
     copies: dict[tuple[str, Place | None], list[tuple[str, StoredDocument | None]]] = {}
     for page in pages:
         for key, stored in page.found.documents:
@@ -444,7 +452,10 @@ def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, st
 
 
 def _part_of(name: str, layout: Layout) -> tuple[str, Place | None]:
-    """Return the collection and the partition that the name of a collection's part stands for."""
+    """Split a name into a collection of shared data and the partition that holds this part.
+
+    The partition is None if the collection is not partitioned.
+    """
     collection, partition = split_part_name(name)
     return collection, None if partition is None else Place(layout, partition)
 
@@ -453,10 +464,10 @@ def _part_of(name: str, layout: Layout) -> tuple[str, Place | None]:
 
 
 def _renew(places: Sequence[Place | None], writer: str = "") -> Dialogue[Sequence[Reply]]:
-    """Give partitions the current cluster record and the membership of `writer`.
+    """Send partitions of shared data the current cluster record, so they refuse outdated writes.
 
-    This renews their "fence", by which they refuse outdated writes. The reply is `Done` for each
-    partition that has the record.
+    They are also told whether the node `writer` is still a member. The result has one reply per
+    partition, which is `Done` if it now has the record.
     """
     replies = yield from _renew_once(places, writer)
     answered = list(zip(places, replies, strict=True))
@@ -555,7 +566,10 @@ def _is_current(reply: Reply, record: ClusterRecord) -> bool:
 
 
 def _exclude(request: Exclude) -> Dialogue[Reply]:
-    """Remove a member, and succeed only once no server of shared data accepts its writes."""
+    """Carry out a request to remove a member, and tell the servers of shared data about it.
+
+    The reply is a success only once every one of these servers refuses the member's writes.
+    """
     reply = yield from _ask(None, request)
     if not isinstance(reply, Done | NotMember):
         return reply
@@ -578,9 +592,10 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
 
 
 def _commit(request: Commit) -> Dialogue[Reply]:
-    """Write a master's decision to the store, after contacting the data partitions it relies on.
+    """Write a master's decision to the store, after sending it to the data partitions if needed.
 
-    The reply calls the write durable only if the replicas of these partitions are up to date, too.
+    The write fails if one of these partitions does not answer, or has another server by now. The
+    reply calls it durable only if the replicas of the store and of these partitions are up to date.
     """
     durable = True
     if request.partitions:
@@ -599,10 +614,11 @@ def _commit(request: Commit) -> Dialogue[Reply]:
 
 
 def _announce(request: SetRepartition) -> Dialogue[Reply]:
-    """Announce a new number of partitions, unless those partitions were used before.
+    """Write the request for a new number of data partitions, unless these are already in use.
 
-    That can happen if the store has lost the record of an earlier change. The partitions would keep
-    their old documents, and ignore the copies of newer ones.
+    The new partitions can be in use if the store has lost its record of an earlier change. The
+    request is refused then, because they would keep their old documents, and ignore the copies of
+    newer ones.
     """
     view = yield from _ask(None, ReadRecord())
     if not isinstance(view, View) or view.record is None or view.record.repartition is not None:

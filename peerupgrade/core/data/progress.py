@@ -206,9 +206,10 @@ def has_command(member: Member, phase: str) -> bool:
 
 
 def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
-    """True if both agents' commands and programs' functions are due to run once for the cluster.
+    """True if the due run-once work, such as migrations, is of two kinds that no master can mix.
 
-    The master runs these hooks, and no single master can run both kinds.
+    Some members are agents that have it as a command, and others are programs that have it as
+    functions. The master runs this work, and can run only its own kind.
     """
     kinds = {
         has_command(member, job.phase)

@@ -27,8 +27,8 @@ class Rehearsal:
         records: The number of documents in each format, as counted by the store.
         sampled: The number of documents in the sample that had other formats.
         converted: How many of these could be converted.
-        failed: How many failed in either direction. `failures` lists some of them.
-        is_reversible: Whether every format involved has a downgrade.
+        failed: How many could not be converted, or converted back. `failures` lists some of them.
+        is_reversible: Whether every format involved can be converted back to the older one.
         unkept: The fields that are lost when a node with the older format writes the document.
         bytes_before, bytes_after: The total payload of the converted documents.
         codec_s: The time spent on converting them, in one direction.

@@ -1,4 +1,4 @@
-"""Adds what gossip knows to the reasons about members."""
+"""Adds to the blockers of an upgrade whether their members answer the pings of other nodes."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ def with_unreachable_members(
 ) -> list[Blocker]:
     """Return the blockers, with one added for each member that gossip counts as failed.
 
-    That is done even if no upgrade is in progress. A machine may reboot during its upgrade, so such
-    a member is added only after a while. A blocker that an unreachable member causes is dated to
-    when the member was last heard.
+    Gossip is the nodes' pinging of each other. Its failed members are reported even if no upgrade
+    is in progress. A member that is being upgraded may be rebooting, so it is reported only after a
+    while. If one of the given blockers is about an unresponsive member, its start time is moved up
+    to when that member was last heard.
     """
     shown, named = [], set[str]()
     for blocker in blockers:
@@ -51,9 +52,10 @@ def with_unreachable_members(
 
 
 def _gone_since_ms(member: Member, gossip: GossipView, now_ms: int) -> int:
-    """Return since when gossip has missed a member; 0 if it has not.
+    """Return since when the nodes' pings have not reached a member; 0 if it is not missing.
 
-    Gossip soon forgets nodes that were stopped cleanly. For these, their last report counts.
+    Gossip, which tracks these pings, soon forgets a node that was stopped cleanly. For such a node,
+    the result is the time of its last report to the store.
     """
     known = gossip.sightings.get(member.id)
     if known is not None and known.heartbeat.condition is not Condition.LEFT:

@@ -1,4 +1,4 @@
-"""Adds the state of leases to the reasons about members that do not renew them."""
+"""Adds to the blockers of an upgrade that their members' leases are running out, or have ended."""
 
 from __future__ import annotations
 
@@ -32,9 +32,10 @@ def with_lease_evidence(
 
 
 def _with_ended_lease(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
-    """Extend a blocker with the fact that the member's lease ended while it was away.
+    """Add to a blocker that its member's lease has ended while the member was out of service.
 
-    Its remedy is replaced, because every other remedy needs the node to be started first.
+    The blocker's remedy becomes to start the node again or to exclude it, because nothing else
+    helps while the node does not run.
     """
     ended_s = (now_ms - member.lease_until_ms) / 1000
     evidence = f"its lease ended {ended_s:.0f} s ago, and it is not excluded while it is away"

@@ -37,19 +37,22 @@ class NodeStatus(OldNodeStatus, frozen=True):
         operating: The version that this node behaves as; None while it does not operate.
         reason: Why the node does not operate.
         rule: The rule by which the store keeps the node from operating; otherwise "".
-        provisional: The version whose provisional behaviour is also on, during a probation.
-        epoch: The number of this node's mastership; 0 unless it is the master.
+        provisional: The next version, while its behaviour is on for a trial period.
+        epoch: A number that grows with each new master; 0 unless this node is the master.
         store_failure: Why the last request to the store failed; "" if it succeeded.
         since_heartbeat_s: Seconds since the last heartbeat of a master; None if there was none.
-        failure: Why the callbacks of the last switch failed; "" if they succeeded.
+        failure: Why the program's callbacks failed in the last switch of versions; "" if they
+            succeeded.
         switching: The version whose callbacks are running.
-        suspended_s, store_unreachable_s, quorum_lost_s: How long each of these states has lasted.
-        quorum_lost: Whether too few lock servers answered the last request.
+        suspended_s, store_unreachable_s, quorum_lost_s: For how many seconds the node has been
+            suspended, cut off from the store, and short of lock servers.
+        quorum_lost: Whether too few lock servers answered in the last attempt to elect a master.
         address: The address of this node, as it is shown to others.
         refusal: The last refusal to admit this node. It is kept until the node operates.
         health: The health of the program; None if it is not monitored.
         unconfirmed: Whether the program runs although the store has not confirmed the node yet.
-        stays_available: Whether the node is ephemeral, and serves although it does not operate.
+        stays_available: Whether the program keeps serving although the node does not operate. Only
+            ephemeral nodes, which come and go in containers, allow that.
         keeps_program: Whether the program may keep running while the node is upgraded.
     """
 
@@ -84,7 +87,11 @@ class NodeStatus(OldNodeStatus, frozen=True):
 
     @property
     def ready(self) -> bool:
-        """True while the node should get requests: it operates, or is ephemeral and serves."""
+        """True while the node's program should get requests.
+
+        That is while the node operates. An ephemeral node, one in a container, can also stay ready
+        while the store has not confirmed it.
+        """
         return self.operating is not None or self.stays_available
 
 

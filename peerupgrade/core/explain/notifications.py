@@ -119,9 +119,10 @@ def new_blockers(
 ) -> Iterator[tuple[Notification, Notified]]:
     """Yield a notification for each new blocker that has lasted for `blocked_s`.
 
-    Each comes with the notes to add to `notified` once it is sent. Blockers that differ only in
-    their node are combined, and so are all of a kind that has many variants. Blockers that the
-    cluster is working on are left out, unless they are overdue.
+    Each is paired with the entries to add to `notified`, the notes on what was sent, once it is
+    delivered. Blockers that differ only in their node share one notification. So do all blockers of
+    one kind, if they have too many different texts. Blockers that should end by themselves are left
+    out, unless they are overdue.
     """
     waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
     new = {key: blocker for key, blocker in waiting if key not in notified}
@@ -150,7 +151,7 @@ def new_blockers(
 
 
 def others_text(names: Collection[str], *, are_equal: bool) -> str:
-    """Return the clause that names other nodes with the same blocker; "" if there are none."""
+    """Return the words that name other nodes with the same blocker; "" if there are none."""
     if not names:
         return ""
     if are_equal:
@@ -167,7 +168,8 @@ def without_name(name: str, *texts: str) -> str:
 def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:
     """Return the keys in `notified` of blockers that have ended.
 
-    Removing these keys lets operators be notified again if the blockers return.
+    `notified` is the store's notes on which notifications were sent. Removing these keys from it
+    lets operators be notified again if the blockers return.
     """
     gone = notified.keys() - _waiting(blockers).keys() - {POSITION}
     return {key for key in gone if not key.startswith(_FAILED)}

@@ -15,10 +15,10 @@ _SLOWEST = 10
 
 
 class RaiseTimeline(Struct, frozen=True, kw_only=True):
-    """How long each phase of one raise of the acting version took.
+    """How long each phase took when the acting version rose once (a "raise").
 
-    Times are in milliseconds since the master learned that the raise had begun with a higher
-    admission floor.
+    The master first announces a raise by lifting the admission floor, the oldest release that may
+    join. Times are in milliseconds since the master learned that the floor had risen.
 
     Attributes:
         version, before: The acting version after and before the raise.
@@ -28,7 +28,8 @@ class RaiseTimeline(Struct, frozen=True, kw_only=True):
         acknowledged_ms: When members acknowledged the floor, in ascending order. In a large
             cluster, it has only some of the times, evenly spaced.
         raised_ms: When the acting version rose.
-        persisted_ms: When members had that on disk, like `acknowledged_ms`.
+        persisted_ms: When members had the new version on disk. This list and the next two are also
+            sorted and thinned out.
         switched_ms: When their programs had switched, so that they operated at it.
         confirmed_ms: When they had confirmed that to the store.
         settled_ms: When the last one had confirmed.
@@ -65,7 +66,11 @@ class RaiseWatch:
     _confirmed_s: dict[str, float] = field(default_factory=dict)
 
     def record_changed(self, now_s: float, record: ClusterRecord) -> RaiseTimeline | None:
-        """Handle a new cluster record; return the timeline if it completes a version switch."""
+        """Follow a rise of the acting version through a new cluster record, noting the times.
+
+        The result is the timeline of that rise once all members have confirmed it, and otherwise
+        None.
+        """
         floor = self._floor
         if record.is_raising:
             if floor is None or record.floor_revision != floor.floor_revision:

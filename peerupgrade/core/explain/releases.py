@@ -9,7 +9,10 @@ from peerupgrade.core.model.names import join_names, sort_naturally
 
 
 def releases_text(members: Iterable[Member]) -> tuple[str, bool]:
-    """Say which members run which release of peerupgrade, and whether the releases differ."""
+    """Return a text on which members run which release of peerupgrade, and a flag.
+
+    The flag is true if they do not all run the same release.
+    """
     releases: dict[str, list[str]] = {}
     by_name = {member.id: member for member in members}
     for member in map(by_name.__getitem__, sort_naturally(by_name)):

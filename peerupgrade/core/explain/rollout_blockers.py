@@ -107,15 +107,15 @@ def rollout_blockers(
 def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) -> Blocker:
     """Return the blocker for a master that must hand over its role before it is upgraded.
 
-    The blocker's age can include a pause, a wait between stages or a closed maintenance window,
-    because the store does not know when these ended.
+    The blocker may look older than it is. Its age can include a pause or another wait of the
+    rollout, because the store does not record when those ended.
     """
     since_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, soaks_until_ms(snapshot))
     return reasons.handover(master, since_ms, is_overdue=now_ms >= since_ms + _HANDOVER_MS)
 
 
 def _responds(member: Member, unreachable: Collection[str]) -> bool:
-    """True if the member takes part in gossip, the nodes' mutual pings, and is reachable by it."""
+    """True if the member answers gossip, the pings that nodes send each other."""
     return bool(member.gossip) and member.id not in unreachable
 
 
@@ -129,7 +129,11 @@ def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
 
 
 def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
-    """Yield a blocker for each failed prepare step, and a single one for all running ones."""
+    """Yield the blockers about members that get a rollout's release ready, as by a download.
+
+    Each member whose preparation has failed gets its own blocker. All that are still busy share
+    one.
+    """
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
         member = snapshot.members[turn.node]
@@ -161,7 +165,8 @@ def _paused(
 ) -> Iterator[Blocker]:
     """Yield the blocker that says that the rollout is paused.
 
-    It is left out if a member has caused the pause, and another blocker describes that member.
+    Nothing is yielded if the rollout is not paused, or if a member has caused the pause and has a
+    blocker of its own.
     """
     pause = rollout.pause
     if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
@@ -261,8 +266,9 @@ def _no_slot(
 ) -> Iterator[Blocker]:
     """Yield the reason why the next member cannot be taken down: too many others are (R29).
 
-    The master's budget is checked first, then the store's. Node upgrades and unhealthy programs
-    have reasons of their own.
+    The rollout's limit on members that are down is checked twice: with those that the master counts
+    as down, and with those that the store counts. Nothing is yielded if running upgrades and
+    unhealthy programs alone reach the limit, because they have blockers of their own.
     """
     record = snapshot.record
     down, budget = down_and_budget(snapshot, member)

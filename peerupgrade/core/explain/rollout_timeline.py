@@ -98,7 +98,7 @@ class StepTimes:
         )
 
     def _took(self, name: str) -> str:
-        """Describe the steps of a node: "n1 drain 1.2 s, install 3.4 s"."""
+        """Describe how long a node's upgrade steps took, as in "n1 drain 1.2 s, install 3.4 s"."""
         steps = pairwise(self._begun[name][1])
         return f"{name} " + ", ".join(
             f"{what} {until_s - from_s:.1f} s" for (what, from_s), (_, until_s) in steps
@@ -106,9 +106,10 @@ class StepTimes:
 
 
 def _names(inputs: str, after: str) -> list[str]:
-    """Return the node names in a history text, each of which is followed by `after`.
+    """Extract the node names from the text of a history entry about several nodes.
 
-    A note that contains a semicolon can add a false name.
+    The text has one part per node, separated by semicolons, and the name is whatever precedes
+    `after` in each. A semicolon inside a part therefore yields a false name.
     """
     return [part.partition(after)[0] for part in inputs.split("; ")]
 
@@ -200,7 +201,11 @@ class _Reader:
 
 
 def _parts(from_s: float, to_s: float, took: str) -> tuple[Part, ...]:
-    """Turn the recorded durations of a node's steps into periods that end at `to_s`."""
+    """Turn the recorded durations of a node's upgrade steps into periods of a timeline.
+
+    `took` is a text such as "drain 1.2 s, install 3.4 s". The last step ends at `to_s`, and any
+    time left after `from_s` becomes a period of unknown activity.
+    """
     steps = [(what, float(lasted)) for what, lasted in _PART.findall(took)]
     at_s = max(from_s, to_s - sum(lasted for _, lasted in steps))
     periods = [Part("", from_s, at_s)]
@@ -211,7 +216,11 @@ def _parts(from_s: float, to_s: float, took: str) -> tuple[Part, ...]:
 
 
 def _current(part: MemberProgress, from_s: float, began_ms: int, now_s: float) -> tuple[Part, ...]:
-    """Return the periods of a running node upgrade: its unknown past, and the current step."""
+    """Return a timeline's periods for a node that is being upgraded right now.
+
+    The first period covers its earlier steps, which are unknown. The second is the current step, if
+    the node has reported one.
+    """
     progress = part.turn_progress
     if progress is None:
         return (Part("", from_s, now_s),)

@@ -1,8 +1,9 @@
 """All reasons why an upgrade has not finished, as `peerupgrade why` shows them.
 
-Theory of operation: the reasons of a raise and of a rollout are combined. If a member is down or
-has an old version because of the rollout, the rollout's own reason is shown, because it has the
-right remedy. Gossip and leases only add evidence; no decision depends on it.
+Theory of operation: the reasons why the acting version cannot rise are combined with those of a
+rollout. If a member is down or has an old version because of the rollout, the rollout's own reason
+is shown, because it has the right remedy. Gossip and leases only add evidence; no decision depends
+on that evidence.
 """
 
 from __future__ import annotations
@@ -83,7 +84,11 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
 
 
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
-    """Add blockers for a refused decision, drained members and premature schema changes."""
+    """Return the blockers, with three kinds added that can exist even without an upgrade.
+
+    These are members that are still drained, database schema changes that were made too early, and
+    a decision of the master that the store keeps refusing.
+    """
     extended, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)
@@ -102,10 +107,11 @@ def _has_contracted_early(member: Member) -> bool:
 def without_false_alarms(
     blockers: Collection[Blocker], now_ms: int, alive: Collection[str]
 ) -> list[Blocker]:
-    """Soften the advice of blockers that every restart or raise causes for a few seconds.
+    """Return the blockers with calmer advice for those that normally pass within seconds.
 
-    While such a blocker is new, operators are told to wait first. Excluding the member is not
-    suggested then, nor while it is in `alive`, the members that gossip reaches.
+    Every restart or change of the acting version causes such blockers. While one is new, its advice
+    is to wait first, and does not suggest excluding the member. An exclusion is never suggested for
+    the members in `alive`, which answer other nodes' pings.
     """
     shown = []
     for blocker in blockers:
@@ -125,7 +131,10 @@ def without_false_alarms(
 
 
 def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
-    """Remove "no action needed" from a rollout's blocker if another one needs an operator."""
+    """Return the blockers without the advice "no action needed" if any needs an operator.
+
+    That advice is part of the general blocker that says that a rollout is in progress.
+    """
     if all(blocker.in_progress and not blocker.is_overdue for blocker in blockers):
         return list(blockers)
     return [
@@ -137,10 +146,10 @@ def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
 def merge_blockers(
     known: Collection[Blocker], own: Collection[Blocker], *, is_in_turn: bool = False
 ) -> list[Blocker]:
-    """Combine the blockers `known` from the store with a node's `own`, without duplicates.
+    """Combine the blockers `known` from the store with those that a node has found on its `own`.
 
-    With `is_in_turn`, the node is down for its upgrade. Its suspension is then left out, because
-    the rollout says more about that.
+    Duplicates are dropped. `is_in_turn` says that a rollout is upgrading the node. The blocker that
+    says that the node is suspended is then dropped, because the rollout's blockers explain that.
     """
     named = {(blocker.code, blocker.subject) for blocker in known} if own else ()
     if is_in_turn:

@@ -33,7 +33,7 @@ _RTT_SHARE = 0.2  # weight of a new measurement in the average
 
 
 class Verdict(Enum):
-    """The next action for the node that is being probed."""
+    """What to do next about a node: ping it, ask others to ping it, or suspect that it failed."""
 
     ASK = auto()  # ping it
     HELP = auto()  # ping it again, and ask others to do the same
@@ -140,7 +140,7 @@ class Detector:
             contact.last_contact_s = now
 
     def forget(self, node_id: str) -> None:
-        """Forget a node that has left."""
+        """Drop the ping times and any suspicion of a node that has left."""
         self.contacts.pop(node_id, None)
         self._suspects.pop(node_id, None)
 
@@ -181,7 +181,10 @@ class Detector:
         self.slowness = min(_SLOWNESS_MAX, self.slowness + 1)
 
     def _check_own_delay(self, now: float) -> None:
-        """Restart the probe if this node was slow, because answers may have arrived unread."""
+        """If this node's own timer is late, drop the current ping and give suspects more time.
+
+        The node may have been paused, so answers may have arrived that it has not read yet.
+        """
         if self._due_s is None or now <= self._due_s + _LATE * self.interval_s:  # mutant: slow
             return
         self._become_slower()
@@ -193,7 +196,7 @@ class Detector:
     # --- suspicion --------------------------------------------------------------------------------
 
     def suspect(self, now: float, node_id: str, nodes: int) -> None:
-        """Suspect a node, which counts as failed unless it refutes that in time.
+        """Suspect that a node has failed. It counts as failed unless it proves in time to be alive.
 
         The time grows with the logarithm of `nodes`, the size of the cluster.
         """
@@ -202,7 +205,7 @@ class Detector:
         self._suspects.setdefault(node_id, now + length_s)
 
     def trust(self, node_id: str) -> None:
-        """End a suspicion, because the node has refuted it or has left."""
+        """Stop suspecting that a node has failed, because it has proved to be alive or has left."""
         self._suspects.pop(node_id, None)
 
     def failed(self, now: float) -> list[str]:

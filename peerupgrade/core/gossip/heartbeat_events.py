@@ -27,7 +27,7 @@ def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
 
 
 def installed_events(before: Heartbeat, after: Heartbeat) -> list[Emit]:
-    """Return an event if another version was installed on the node."""
+    """Return a log event if a node's gossiped state shows another installed version."""
     if after.installed == before.installed:
         return []
     change = f"{after.id}: {after.installed}, was {before.installed}"

@@ -3,15 +3,15 @@
 The failure detection and the spreading of news follow SWIM; see `detector` and `spreading`. Unlike
 in SWIM, gossip does not define who is a member. The store does.
 
-Theory of operation: nothing is decided here. What a node learns is shown to operators. A committed
+Theory of operation: nothing is decided here. What a node learns is shown to operators. A cluster
 record that arrives by gossip is passed to the node, which applies it by the same rules as one from
 the store.
 
-Records travel by gossip only if necessary. The node that has committed one waits until publish/
-subscribe should have delivered it, and then sends it to a few relays. Relays that already have it
-do nothing, so the matter ends there. The others forward it to everyone else. If publish/subscribe
-has delivered the record to the node itself, it waits longer, and usually the next record replaces
-this one in the meantime.
+Records travel by gossip only if necessary. The master that has written one waits until the store's
+broadcast should have delivered it. Then it sends the record to a few relays, nodes that each
+forward it to a part of the cluster. Relays that already have it do nothing, because the broadcast
+has evidently worked. If the master has received the broadcast itself, it waits longer, and usually
+the next record replaces this one in the meantime.
 """
 
 from __future__ import annotations
@@ -136,8 +136,8 @@ class Gossip:
     def _may_begin_raise(self, me: Heartbeat) -> bool:
         """True if this node is the last one to get a new version, and serves with it.
 
-        Its report to the store will then make the acting version rise, which sending a packet to
-        every node would delay. So its new state is only gossiped a moment later.
+        The acting version is then about to rise, and sending a packet to every node would delay
+        that. So the caller spreads this node's new state, `me`, by ordinary gossip a moment later.
         """
         if me.membership is not MembershipState.SERVING or me.operating in ("", me.installed):
             return False
@@ -145,11 +145,13 @@ class Gossip:
         return all(heartbeats[name].installed == me.installed for name in self.roster.present)
 
     def registration_confirmed(self, now: float, asked_s: float) -> list[Effect]:
-        """Overrule gossip about a newer process of this name, if the store still accepts this one.
+        """Handle the store's confirmation that this process is still the member of its name.
 
-        Usually such gossip means that another process has taken this node's place. But if the store
-        confirms this process afterwards, the store has lost the newer registration, for example in
-        a wipe. `asked_s` is when the confirmation was requested.
+        Other nodes may gossip about a newer process with the same name, which usually means that
+        this one was replaced. If the store confirms this process after that gossip was heard, the
+        store has lost the newer registration, for example in a wipe. This node then sends its own
+        state to all nodes, to overrule the gossip. `asked_s` is when the confirmation was
+        requested.
         """
         later, heard_s = self._later_start, self.later_start_heard_s
         if later is None or heard_s is None or asked_s < heard_s:  # mutant: later start
@@ -174,7 +176,7 @@ class Gossip:
         return goodbye
 
     def excluded(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
-        """Mark an excluded node as gone in gossip. If it is still alive, it refutes that."""
+        """Mark an excluded node as gone in gossip. If it is still alive, it will correct that."""
         known = self.roster.heartbeats.get(node_id)
         if self.me is None or known is None or node_id == self.me.id:
             return []
@@ -197,7 +199,7 @@ class Gossip:
         ]
 
     def ask_peers(self, node_id: str) -> list[Effect]:
-        """Ask the configured peers for the cluster record, while this node is not admitted."""
+        """Ask the nodes at the configured addresses for the cluster record, before admission."""
         question = Table(node_id, Digest(), (), None, self.config.address)
         return [SendPacket(to, question) for to in self.config.join if to != self.config.address]
 
@@ -225,7 +227,12 @@ class Gossip:
         return waits or self._send_to_parts(relays(self._others), (), self.record)
 
     def _wait_if_heard(self, due_s: float) -> list[Effect]:
-        """Postpone gossiping the cluster record once, if publish/subscribe has delivered it."""
+        """Delay gossiping the master's new cluster record, if the store's broadcast has arrived.
+
+        The other nodes have then probably received the broadcast as well. The result sets the timer
+        to a time after `due_s`, or is empty if there is no delay. Each broadcast causes one delay
+        only.
+        """
         if self.record is None or self._heard < self.record.order:
             return []
         self._heard = (0, 0)
@@ -315,7 +322,7 @@ class Gossip:
         return [*effects, *self._suspicion_timer(), *self._probe_timer()]
 
     def relay(self, now: float) -> list[Effect]:
-        """Forward queued news to random nodes."""
+        """Forward queued gossip, such as changed states of nodes, to a few random nodes."""
         self._is_relaying = False
         others = self._others
         if not others:
@@ -356,7 +363,12 @@ class Gossip:
         return [*effects, *self._probe_timer()]
 
     def _synchronize(self, now: float, packet: Ping | Ack, address: str) -> list[Effect]:
-        """Compare what another node knows with this one's knowledge, and send what it lacks."""
+        """Compare a packet's summary of its sender's knowledge with ours, and fix differences.
+
+        The sender gets the cluster record if its own is older. If the two nodes know different
+        states of nodes, they exchange all of them. Recent news is first given time to spread by
+        itself.
+        """
         theirs, record = packet.digest, self.record
         effects: list[Effect] = []
         if record is not None and now >= self._record_s + _SPREADING_S:
@@ -414,7 +426,7 @@ class Gossip:
             self._gone_s[heartbeat.id] = now
 
     def _refute(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Answer a wrong heartbeat about this node, such as a suspicion, with a newer one."""
+        """Correct false gossip about this node, such as that it has failed, with its true state."""
         assert self.me is not None
         if heartbeat.incarnation > self.me.incarnation:
             if self._later_start is None or supersedes(heartbeat, self._later_start):
@@ -433,7 +445,10 @@ class Gossip:
         return self._surpass(now, heartbeat)
 
     def _surpass(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Gossip this node's state with a number high enough to replace `heartbeat` everywhere."""
+        """Send this node's state to all nodes, so that it replaces `heartbeat`, false news of it.
+
+        The state gets a higher sequence number than `heartbeat`, so every node takes it as newer.
+        """
         assert self.me is not None
         incarnation, number = heartbeat.incarnation, heartbeat.number + 1
         self.me = replace(self.me, incarnation=incarnation, number=number)
@@ -525,7 +540,7 @@ class Gossip:
         return tuple(known[node_id] for node_id in ids if node_id in known)
 
     def _piggybacked_news(self) -> tuple[Heartbeat, ...]:
-        """Take queued heartbeats to add to a ping or an answer that is sent anyway."""
+        """Take some queued states of nodes, to add to a ping or an answer that is sent anyway."""
         if not self._queue:
             return ()
         ids = self._queue.next_heartbeats()
@@ -567,7 +582,11 @@ class Gossip:
         return self._send_to_parts(relays(others), news, None)
 
     def _parts_until(self, until: str) -> list[tuple[str, str]]:
-        """Split the nodes that a packet must be forwarded to into ranges, each with a relay."""
+        """Split the nodes whose names follow this one's, up to `until`, into groups.
+
+        The result has the first and last name of each group. This node forwards a packet to the
+        first node of each, which passes it on to the rest.
+        """
         return relays(self.roster.after(self._id, until)) if until and until != self._id else []
 
     def _send_to_parts(
@@ -576,7 +595,10 @@ class Gossip:
         news: tuple[Heartbeat, ...],
         record: ClusterRecord | None,
     ) -> list[Effect]:
-        """Send an update to the first node of each range, which forwards it to the others."""
+        """Send news to groups of nodes through the first node of each, which forwards the packet.
+
+        `ranges` has the first and the last name of each group.
+        """
         known = self.roster.heartbeats
         return [
             SendPacket(known[relay].address, Update(self._id, self._digest, news, record, until))
@@ -593,9 +615,9 @@ def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecor
 
 
 def _assumed(member: Member) -> Heartbeat:
-    """Make up a heartbeat for a member that gossip has never heard, so that it is probed.
+    """Make up a gossip state for a member that was never heard from, so that it gets pinged.
 
-    Its number is 0, so any real heartbeat replaces it.
+    Its sequence number is 0, so any real state from the member replaces it.
     """
     return Heartbeat(
         member.id,
@@ -611,8 +633,9 @@ def _assumed(member: Member) -> Heartbeat:
 
 
 def _is_urgent(before: Heartbeat, after: Heartbeat) -> bool:
-    """True if a change of this node's heartbeat should be sent to all nodes at once.
+    """True if a change of this node's gossiped state should be sent to all nodes at once.
 
-    That holds for everything but the operating version, which all nodes change simultaneously.
+    Every change is urgent, except a change of the version that the node behaves as. All nodes
+    switch versions at the same moment, so each would send a packet to every other one.
     """
     return replace(before, number=0, operating="") != replace(after, number=0, operating="")

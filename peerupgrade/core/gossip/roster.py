@@ -35,9 +35,9 @@ def is_present(heartbeat: Heartbeat) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Others(Sequence[str]):
-    """A view of all reachable or suspected nodes but one, in a ring that begins after it.
+    """A view of the names of all nodes but one, sorted as a ring that begins after that one.
 
-    Creating the view copies nothing.
+    Nodes that have failed or left are omitted. Creating the view copies nothing.
 
     Attributes:
         present: The sorted names of all nodes that have not failed or left.
@@ -78,8 +78,8 @@ class Roster:
     Attributes:
         heartbeats: The heartbeats by the name of their node.
         present: The sorted names of the nodes that have not failed or left.
-        digest: A hash of the present nodes' incarnations and numbers, independent of their order.
-            It is equal on two nodes that know the same.
+        digest: A hash that is equal on two nodes if they know the same heartbeats of the present
+            nodes.
         not_alive: The condition of each node that is not alive. This mapping is replaced, never
             changed.
     """
@@ -112,14 +112,20 @@ class Roster:
         self._replace(node_id, self.heartbeats.get(node_id), None)
 
     def after(self, node_id: str, until: str) -> tuple[str, ...]:
-        """Return the names of present nodes after `node_id` up to `until`, wrapping around."""
+        """Return the names that sort after `node_id`, up to and including `until`.
+
+        The names form a ring, so the first follows the last. Nodes that failed or left are omitted.
+        """
         first, last = bisect_right(self.present, node_id), bisect_right(self.present, until)
         if first <= last and node_id < until:
             return self.present[first:last]
         return self.present[first:] + self.present[:last]
 
     def others(self, node_id: str) -> Others:
-        """Return all other nodes that have not failed or left, beginning with the next name."""
+        """Return the names of all nodes except `node_id` that have not failed or left.
+
+        They are sorted as a ring that begins with the name after `node_id`.
+        """
         at = bisect_left(self.present, node_id)
         here = at < len(self.present) and self.present[at] == node_id
         return Others(self.present, at + here, len(self.present) - here)

@@ -74,7 +74,7 @@ class Queue:
                 self._copies.pop(node_id, None)
 
     def next_heartbeats(self) -> list[str]:
-        """Return the nodes whose heartbeats to add to a packet that is sent anyway."""
+        """Return the names of nodes whose queued states to add to a packet that is sent anyway."""
         if len(self._copies) <= NEWS_MAX:
             return list(self._copies)
         return sorted(self._copies, key=self._copies.__getitem__, reverse=True)[:NEWS_MAX]

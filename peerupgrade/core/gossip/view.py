@@ -1,4 +1,7 @@
-"""What one node knows by gossip, for operators. The only decision based on it is to wait."""
+"""A read-only view of which nodes are reachable, as one node has learned by gossip.
+
+Operators see it. A rollout may wait because of it, but it never removes a member.
+"""
 
 from __future__ import annotations
 
@@ -46,12 +49,12 @@ class GossipView(Struct, frozen=True):
 
     @property
     def unreachable(self) -> frozenset[str]:
-        """Ids of nodes that are suspected or have failed."""
+        """The names of the nodes that do not answer pings: suspected or already failed."""
         return _ids(self.not_alive, *_UNREACHABLE)
 
     @property
     def failed(self) -> frozenset[str]:
-        """Ids of nodes that have failed."""
+        """The names of the nodes that count as failed, because they stopped answering pings."""
         return _ids(self.not_alive, Condition.FAILED)
 
     def is_alive(self, node_id: str) -> bool:
@@ -62,14 +65,14 @@ class GossipView(Struct, frozen=True):
         return last_contact_s is not None and last_contact_s < _MOMENT_S
 
     def unreachable_since_ms(self, node_id: str, now_ms: int) -> int:
-        """Return when an unreachable node was last heard; 0 if it is reachable or never was."""
+        """Return when an unreachable node was last heard; 0 if it is reachable or never heard."""
         if self.not_alive.get(node_id) not in _UNREACHABLE:
             return 0
         last_contact_s = self.sightings[node_id].last_contact_s
         return 0 if last_contact_s is None else now_ms - round(last_contact_s * 1000)
 
     def evidence(self, node_id: str) -> str:
-        """Describe for operators why gossip misses a node; "" if the node is alive."""
+        """Describe for operators why a node seems unreachable; "" if it answers pings."""
         known = self.sightings.get(node_id)
         if node_id == self.observer or (known and known.heartbeat.condition is Condition.ALIVE):
             return ""
@@ -86,12 +89,12 @@ class GossipView(Struct, frozen=True):
 
 
 def unreachable(gossip: Gossip) -> frozenset[str]:
-    """Return the ids of nodes that are suspected or have failed."""
+    """Return the names of the nodes that do not answer pings: suspected or already failed."""
     return _ids(gossip.roster.not_alive, *_UNREACHABLE)
 
 
 def failed(gossip: Gossip) -> frozenset[str]:
-    """Return the ids of nodes that have failed."""
+    """Return the names of the nodes that count as failed, because they stopped answering."""
     return _ids(gossip.roster.not_alive, Condition.FAILED)
 
 

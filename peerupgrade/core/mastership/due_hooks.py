@@ -1,7 +1,8 @@
 """Runs the program's hooks, run-once functions such as migrations, while this node is master.
 
 Which hooks are due is part of the cluster record (`ClusterRecord.job`), so the next master
-continues with them. Hooks that run before a raise start last, once nothing else blocks it.
+continues with them. Hooks that must run before the acting version rises start only once nothing
+else keeps it from rising.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ def quorum(servers: int) -> int:
 
 
 def lock_timeout_s(ttl_s: float) -> float:
-    """Return the timeout for one lock server, short enough that a hung one does no harm."""
+    """Return the timeout for one lock server, short enough not to delay the election much."""
     return min(0.250, ttl_s / 10)
 
 
@@ -127,8 +127,9 @@ class Mastership:
     def set_eligible(self, now: float, eligible: bool, master: str = "") -> list[Effect]:
         """Start or stop trying to become master; only members are eligible.
 
-        If the last known `master` is another node, this one waits for its heartbeat first.
-        Otherwise a thousand nodes that join together would all request a lock that is taken.
+        `master` is the last known master. If that is another node, this one first waits for a sign
+        that it still has the lock. Otherwise a thousand nodes that join together would all request
+        a lock that is taken.
         """
         if eligible == self.eligible:
             return []
@@ -141,7 +142,7 @@ class Mastership:
         return self.resign(now, 0.0)
 
     def receive_heartbeat(self, now: float, heartbeat: MasterHeartbeat) -> list[Effect]:
-        """Handle the master's heartbeat: do not try for its lock until that can have expired."""
+        """Note that the master has extended its lock, and postpone trying to take that lock."""
         self.epoch_known = max(self.epoch_known, heartbeat.epoch)
         self.members = heartbeat.members or self.members
         self.master_seen_s = now
@@ -246,8 +247,9 @@ class Mastership:
     def make_way(self, now: float) -> list[Effect]:
         """Hand mastership over, because the upgrade needs another node as master.
 
-        If nobody took over last time, stay for a lease first. Otherwise the cluster would have no
-        master to do the other work, and to tell operators.
+        If no other node took over after the last attempt, this node first stays master for the
+        lifetime of one lock. Otherwise the cluster would hardly ever have a master to do the other
+        work, and to notify operators.
         """
         if now < self._stays_until_s:
             return []
@@ -305,7 +307,7 @@ class Mastership:
         ]
 
     def _round_lost(self, now: float) -> list[Effect]:
-        """Give up this attempt, and try again when the winner's locks can have expired."""
+        """Give up this attempt to become master; retry when the winner's lock may have expired."""
         unanswered = sum(not vote.answered for vote in self._votes.values())
         unanswered += self.servers - len(self._votes)
         if unanswered > self.servers - quorum(self.servers):

@@ -7,13 +7,13 @@ and a refusal contains its new end. The store also checks that the lease is stil
 knows, because its clock may have jumped.
 
 Members that are away are never excluded automatically. They mean to return, and their software may
-be only half installed. Excluding one would also free its slot (R29). A rollout of a release that
-kills agents could then take down one member after another (S15). So an operator decides, and is
-told that the lease has ended.
+be only half installed. Excluding one would also let a rollout take down another member in its place
+(R29). A rollout of a release that kills agents could then take down one member after another (S15).
+So an operator decides, and is told that the lease has ended.
 
-No member is excluded before this mastership has lasted as long as that member's lease. After an
-outage of the store, or a jump of its clock, all leases have ended, and each member must have time
-to renew its own.
+No member is excluded before the current master has been in office for the length of that member's
+lease. After an outage of the store, or a jump of its clock, all leases have ended, and each member
+must have time to renew its own.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from peerupgrade.core.model.snapshot import Snapshot
 def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | None:
     """Return the request to exclude the next member whose lease has ended, if there is one.
 
-    Both times are on the store's clock. `since_ms` is when this master first read the store, or
-    noticed a jump of its clock.
+    Both times are on the store's clock. Each member gets a whole lease to renew from `since_ms`,
+    which is when this master first read the store, or noticed a jump of that clock.
     """
     record = snapshot.record
     # A store that may have lost writes may also have lost renewals (R16).

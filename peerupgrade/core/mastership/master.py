@@ -1,7 +1,7 @@
-"""The master's work: watch the members, decide, commit, and take slots.
+"""The master's work: watch the members, decide, and write the decisions to the store.
 
-Theory of operation: the master keeps a copy of the store's state. The members' channel updates it,
-and the master reads everything again whenever it has missed a change. `next_decision` and
+Theory of operation: the master keeps a copy of the store's state. Broadcasts about members update
+it, and the master reads everything again whenever it has missed a change. `next_decision` and
 `rollout_decision` decide from that copy, and the store accepts a decision only if the copy was
 current. So an outdated copy costs one round trip and nothing else.
 """
@@ -152,7 +152,7 @@ class Master:
         return [WatchMembers(True), poll, Emit(EventName.MASTER, f"epoch {epoch}", sentence)]
 
     def end(self) -> list[Effect]:
-        """Stop working as master: interrupt the hooks, and stop watching the members."""
+        """Stop working as master: interrupt running migrations, and stop watching the members."""
         epoch, self.epoch = self.epoch, 0
         self.snapshot, self._pending = None, None
         return [
@@ -219,7 +219,11 @@ class Master:
         return self.decide(now) if record is not None and record.rollout is not None else []
 
     def receive_heartbeat(self, now: float, heartbeat: MasterHeartbeat) -> list[Effect]:
-        """Read the store if this master's own heartbeat shows that a change was missed."""
+        """Read the store again if the master's copy of its state has missed a change.
+
+        The store broadcasts a heartbeat with its revision numbers whenever the master extends its
+        lock. Higher numbers than in the copy reveal the missed change.
+        """
         if self.snapshot is None or self._pending is not None:
             return []
         record = self.snapshot.record
@@ -296,9 +300,9 @@ class Master:
         return effects + self.decide(now)
 
     def _commit_refused(self, now: float, request: Commit, rule: str) -> list[Effect]:
-        """Read the store again after a pause, because it has refused the master's decision.
+        """Handle the store's refusal of a master's decision: pause, then read the store again.
 
-        The pause grows each time, because the same decision may follow.
+        The pause grows with each refusal, because the master may well make the same decision again.
         """
         self._refusals += 1
         pause_s = min(_REFUSED_PAUSE_S_MAX, _RETRY_S * 2 ** min(self._refusals - 1, 10))
@@ -311,10 +315,11 @@ class Master:
         return effects
 
     def _has_caught_up(self, request: Request, reply: Reply) -> bool:
-        """True if the store refused a decision over member changes that the master has since seen.
+        """True if a decision was refused as outdated, but the master's copy is newer by now.
 
-        Then the store need not be read again. Reading thousands of members takes so long that
-        another member would change meanwhile.
+        The broadcasts about the changed members have then arrived, so the master can decide again
+        without reading the store. Reading thousands of members takes so long that another member
+        would change meanwhile.
         """
         snapshot = self.snapshot
         if not (isinstance(request, Commit) and isinstance(reply, Conflict) and snapshot):
@@ -349,7 +354,7 @@ class Master:
         ]
 
     def _with_later_changes(self, snapshot: Snapshot) -> Snapshot:
-        """Return a newly read snapshot with the broadcasts that arrived during the read applied."""
+        """Return a snapshot just read from the store, updated with what was broadcast meanwhile."""
         known = self.snapshot
         if known is not None:  # most members are the same, and need not be classified again
             snapshot = known.updated(**asdict(snapshot))
@@ -366,7 +371,8 @@ class Master:
     def _has_clock_jumped(self, now: float, snapshot: Snapshot) -> bool:
         """True if the store's clock has jumped ahead of this node's since the last read.
 
-        Leases would then seem to have ended, so the waiting times for exclusions start again (R7).
+        Members' leases would then seem to have ended. So the master gives each member the time of a
+        whole lease to renew, before it excludes any (R7).
         """
         if self.snapshot is None or not self.snapshot.now_ms:
             return False
@@ -425,10 +431,11 @@ class Master:
         return [committed, *self.decide(now)]
 
     def _awaits_answers(self, request: Commit, record: ClusterRecord | None) -> bool:
-        """Note which members must confirm the decision just written; True means to wait for them.
+        """True if the master can just wait for members to confirm the decision it has written.
 
-        The master does not wait if something else has changed. If nothing has, deciding again would
-        find nothing to do, and only delay this node's own confirmation.
+        The members to wait for are noted. The result is false if the decision needs no
+        confirmation, or if anything else has changed meanwhile; the master should then decide again
+        at once.
         """
         snapshot = self.snapshot
         if request.kind not in _ANSWERED or snapshot is None or self._stale:
@@ -481,11 +488,12 @@ class Master:
         )
 
     def _apply_acknowledgements(self, snapshot: Snapshot) -> None:
-        """Add members' acknowledgements of the coming acting version to the snapshot.
+        """Note in the master's snapshot which members know that the acting version will rise.
 
-        Those for earlier versions are dropped. The others are kept after use, because the snapshot
-        may be read again from the store, which does not have them. They can also arrive before the
-        store's reply to the write that they acknowledge.
+        Members send these acknowledgements directly to the master, so the store does not have them.
+        The master keeps them and applies them again to each snapshot that it reads. It drops only
+        those for earlier versions, because one can arrive before the master has seen the store
+        accept its announcement.
         """
         record = snapshot.record
         if record is not None and self.acknowledged:
@@ -500,16 +508,21 @@ class Master:
             self.snapshot = with_acknowledgements(snapshot, self.acknowledged)
 
     def _read(self, now: float) -> list[Effect]:
-        """Read the store, at most once per pause while there is no subscription."""
+        """Request a new snapshot of the store for the master.
+
+        Without a subscription to the store's broadcasts, the master polls. The request is then
+        postponed if the last one was only a moment ago.
+        """
         if not self._subscribed and now < self._poll_not_before_s:
             return [self.timers.set(Timer.DECIDE, self._poll_not_before_s)]
         self._stale, self._poll_not_before_s, self.changes = False, now + _PAUSE_S, ()
         return self._call(ReadSnapshot())
 
     def _wait(self, now: float, snapshot: Snapshot) -> list[Effect]:
-        """Let the master wait for its next decision.
+        """Keep the master busy or waiting, when it has no decision to make now.
 
-        It polls for whatever is not broadcast, drives conversions and moves, and sets a timer for
+        It checks whether shared data is converted, or moves data to new partitions, if either is
+        due. Otherwise it sets a timer: to poll the store for changes that are not broadcast, or for
         the next deadline.
         """
         if is_data_pending(snapshot):

@@ -1,7 +1,8 @@
 """When an observer may be master.
 
-An observer is a member that must never cause a raise (R54), such as a release command or a shell.
-It is master only for work without which it could not do its own, in case no other node runs.
+An observer is a member that must never make the acting version rise (R54), such as a release
+command or a shell. It may be the only node that runs. So it can become master, but only for work
+that it depends on itself, such as forming the cluster.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ def needs_caretaker(state: Snapshot | View | None) -> bool:
     """True while the cluster needs a master so badly that even an observer may be elected.
 
     An observer is a node, such as a shell, that normally only follows the acting version. It may be
-    master while the cluster must be formed, its store verified, or a downgrade finished.
+    master while a new cluster has no acting version yet, while the store may have lost writes, and
+    during a downgrade.
     """
     record = state.record if state is not None else None
     if state is None or record is None:

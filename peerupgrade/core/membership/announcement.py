@@ -1,9 +1,10 @@
-"""The announcement of a raise, which a member acknowledges directly to the master.
+"""How a member acknowledges to the master that the acting version is about to rise.
 
-Theory of operation: a raise begins with a record that changes nothing but the admission floor, and
-continues when every member has acknowledged it (R19). No member acts on the floor, and the next
-record usually follows within milliseconds. So a member acknowledges the announcement immediately,
-and saves only that next record.
+Theory of operation: before the acting version rises, the master writes a cluster record that
+changes nothing but the admission floor, the oldest release that may join. It continues when every
+member has acknowledged that announcement (R19). No member acts on the floor, and the next record
+usually follows within milliseconds. So a member acknowledges the announcement immediately, and
+saves only that next record.
 
 If the raise takes longer, the announcement is saved and reported like any other record. Then the
 store knows about it, for `why` and for another master, and a lost message does no harm.
@@ -31,7 +32,7 @@ class Announcement(Struct, frozen=True):
     at_s: float
 
     def is_of(self, record: ClusterRecord) -> bool:
-        """True if this acknowledgement was for the given cluster record."""
+        """True if `record` is the very cluster record whose announcement was acknowledged here."""
         return record.revision == self.revision and record.epoch == self.epoch
 
     def is_overdue(self, now_s: float) -> bool:
@@ -45,8 +46,7 @@ NO_ANNOUNCEMENT = Announcement(0, 0, 0.0)
 def only_announces_raise(saved: ClusterRecord | None, record: ClusterRecord) -> bool:
     """True if a record differs from the saved one only in announcing a higher acting version.
 
-    Such a record lifts the admission floor, the oldest release that may join, and changes nothing
-    that a member acts on.
+    Such a record only bars older releases from joining, and changes nothing that a member acts on.
     """
     if saved is None or not record.is_raising or record.level < _LEVEL:
         return False

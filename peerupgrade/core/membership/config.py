@@ -14,7 +14,10 @@ from peerupgrade.core.model.versions import Version
 
 
 class NodeConfig(Struct, frozen=True):
-    """The configuration of a node. Without a lease (`lease_s` 0) it operates through any outage."""
+    """The configuration of a node: its name, its versions, its lease and its program's features.
+
+    With `lease_s` 0, the node has no lease, and keeps operating however long the store is down.
+    """
 
     id: str
     installed: Version
@@ -60,8 +63,9 @@ class NodeConfig(Struct, frozen=True):
     def store_lease_ms(self) -> int:
         """The length of this node's lease in the store; 0 if it has no lease.
 
-        It exceeds the node's own lease by the clock drift and the longest guarded operation, so the
-        node has stopped before it can be excluded (R7).
+        It is longer than the lease that the node itself observes, by a margin for clock drift and
+        for operations that are still running. So the node has stopped before it can be excluded
+        (R7).
         """
         if self.lease_s == 0:
             return 0
@@ -92,10 +96,10 @@ class NodeConfig(Struct, frozen=True):
 
     @property
     def quarantine_ms(self) -> int:
-        """How long a store that may have lost writes waits for members before it is trusted.
+        """Return how long a store that may have lost writes waits for members to report.
 
-        This quarantine lasts at least one lease, so that members that are cut off have suspended
-        themselves (R16). The program of an ephemeral node goes on after its lease, so waiting for
-        that would gain nothing.
+        Only after this quarantine is the store trusted again. It lasts at least one lease, so that
+        members that are cut off have stopped serving by then (R16). That minimum does not apply to
+        an ephemeral node (one in a container), whose program keeps serving after its lease anyway.
         """
         return max(round(self.quarantine_s * 1000), 0 if self.ephemeral else self.store_lease_ms)

@@ -153,7 +153,7 @@ class Following(Knowledge):
         return self.disk.save(replace(self.disk.newest, turn_progress=progress))
 
     def saved(self, now: float, state: PersistedState) -> list[Effect]:
-        """Continue after a state has reached the disk: apply its record and tell the store."""
+        """Continue after the node's state was saved: switch versions if due, and tell the store."""
         if state != self.disk.wanted:
             return []
         effects: list[Effect] = [*record_events(self.persisted_state.record, state.record)]
@@ -173,7 +173,7 @@ class Following(Knowledge):
         return [Emit(EventName.DISK_FAILED, error, sentence), retry, *self.request_next(now)]
 
     def save_known_record(self) -> list[Effect]:
-        """Save the cluster record last read from the store, if it is verified and newer."""
+        """Save the cluster record last read from the store, if it is newer and trustworthy."""
         view = self.view
         known = view.record if view is not None and view.verified else None
         return self._save_record(known) if known is not None else []
@@ -202,14 +202,20 @@ class Following(Knowledge):
         return SendToMaster(FloorAcknowledged(self.config.id, self.incarnation, *floor))
 
     def _with_admission(self, incarnation: int, token: str) -> PersistedState:
-        """Return the node's newest state, extended by its admission to the configured store."""
+        """Return the node's state to save, with the facts of its admission added.
+
+        These are the number of its registration, the token that it was admitted with, and the
+        store.
+        """
         store = self.config.store
         return replace(self.disk.newest, incarnation=incarnation, admitted_token=token, store=store)
 
     def _with_record(self, state: PersistedState, record: ClusterRecord) -> PersistedState:
-        """Return the state to save for a cluster record; unchanged if it may not be applied.
+        """Return the node's state to save, with `record` as its cluster record if that is allowed.
 
-        A record is applied only if it is newer, and does not set the acting version back (R10).
+        The state is returned unchanged unless the node serves, and the record is newer and comes
+        from the store that confirmed the node. A record must not lower the acting version, except
+        by a downgrade (R10).
         """
         if (
             not self.registration.registered
@@ -242,7 +248,7 @@ class Following(Knowledge):
         )
 
     def _adopt_acting_version(self) -> list[Effect]:
-        """Switch to the acting version of the record on disk, if the node may operate at it."""
+        """Switch the program to the acting version that the node has saved, if it may do so now."""
         record = self.persisted_state.record
         if not self._may_operate or record is None or record.acting is None:  # mutant: R20
             return []
@@ -261,9 +267,10 @@ class Following(Knowledge):
 
     @property
     def _is_told_before_verification(self) -> bool:
-        """True if another node has supplied the acting version, and the store is unverified.
+        """True if the store is not trusted yet, and another node has told this one the version.
 
-        The store may stay unverified for a whole lease, which an ephemeral node does not wait for
+        A store that may have lost writes can stay untrusted for a whole lease. An ephemeral node
+        (one in a container) does not wait so long, and uses the acting version from the other node
         (R53).
         """
         return self.peer_record is not None and self.view is not None and not self.view.verified

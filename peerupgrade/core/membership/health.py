@@ -52,7 +52,7 @@ class Probing(FormerDataclass, frozen=True):
         wait_s: The seconds that the program may take to become healthy after a node upgrade.
         window: The number of latest answers to which the ratio applies.
         ratio: The required share of successes among them, from 0 to 1.
-        required: Whether an unhealthy program holds the acting version.
+        required: Whether the acting version may rise only while the program is healthy.
     """
 
     interval_s: float = 5.0
@@ -127,7 +127,7 @@ class Prober:
         return self.send_probe() if self.probing is not None else []
 
     def handle(self, now: float, event: Probed | ProgramChanged) -> list[Effect]:
-        """Handle the result of a probe or a change of the program's state."""
+        """Update the program's health after a health probe, or after it started or stopped."""
         match event:
             case Probed(call, error):
                 return self.probe_answered(now, call, error)
@@ -142,7 +142,7 @@ class Prober:
         return [RunProbes(self._call)]
 
     def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
-        """Record the result of a probe; `error` is "" if it succeeded."""
+        """Record the result of a health probe of the program; `error` is "" if it succeeded."""
         probing = self.probing
         # mutant: health late
         if probing is None or self.membership.health is None or call != self._call:
@@ -157,7 +157,8 @@ class Prober:
     def _add_answer(self, probing: Probing, *, passed: bool) -> None:
         """Add the result of a probe to the sliding window that detects a flapping program.
 
-        An outage counts as one failure, and failures during the start do not count.
+        An outage, however many probes it lasts, counts as one failure. Failures while the program
+        is starting do not count.
         """
         if not self._answers and not passed:
             return
@@ -204,7 +205,7 @@ class Prober:
         return self._check_program(now)
 
     def timer_fired(self, now: float, timer: Timer) -> list[Effect]:
-        """Send the next probe, or check whether the program has run long enough."""
+        """Send the next health probe, or check if the program has run long enough to be healthy."""
         return self.send_probe() if timer is Timer.HEALTH else self._check_program(now)
 
     def _check_program(self, now: float) -> list[Effect]:
@@ -280,7 +281,11 @@ class Prober:
         return [*effects, *self.membership.request_next(now)]
 
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
-        """True if a new note or restart count should be reported, although the state is equal."""
+        """True if the store should be told of a new explanation or restart count of the program.
+
+        This applies when the health state itself has not changed. A changed explanation is reported
+        only from time to time.
+        """
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:
             return health.restarts != known.restarts  # a slot may be waiting for this restart (R29)

@@ -44,7 +44,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class NodeState(StrEnum):
-    """What a node is doing."""
+    """The state of a node, such as starting, operating, suspended or stopped."""
 
     STARTING = "starting"
     STANDBY = "standby"
@@ -97,7 +97,7 @@ class Knowledge:
 
     @property
     def persisted_state(self) -> PersistedState:
-        """The state that is on disk."""
+        """The node's state as it was last saved to its disk."""
         return self.disk.saved
 
     @property
@@ -158,9 +158,9 @@ class Knowledge:
     def is_program_kept(self) -> bool:
         """True while the program may keep running during the upgrade of its node (R42).
 
-        The program must still behave as the acting version. That version does not begin to rise
-        while a member is out of service, but may have begun before. A task, such as a reboot, needs
-        the program to have ended.
+        That requires that the program still behaves as the acting version. So the result turns
+        false if the acting version changes while the node is out of service. It is also false for a
+        task other than a restart, such as a reboot, which needs the program to have ended.
         """
         progress, known = self.disk.newest.turn_progress, self.persisted_state.record
         is_told = self.switch.switching is None and not self.switch.failures
@@ -187,10 +187,10 @@ class Knowledge:
 
     @property
     def _confirmed_release(self) -> Version | None:
-        """The version with which the store last confirmed this node, for saving to disk.
+        """Return the release with which the store last accepted this node, for saving to disk.
 
-        After a restart with that version, the program may run at once. With None, it must wait for
-        admission.
+        If the node restarts with that release, its program may run at once. If the result is None,
+        the program must wait until the store has admitted the node again.
         """
         known, registration = self.disk.newest.confirmed, self.registration
         if self.state is NodeState.STARTING or not self.config.may_start_unconfirmed:
@@ -222,7 +222,7 @@ class Knowledge:
 
     @property
     def newest_record(self) -> ClusterRecord | None:
-        """The newest cluster record that the node knows, even if it may not apply it."""
+        """The newest cluster record that the node knows, even if it has not acted on it."""
         known, view = self.record, self.view
         if view is None or view.record is None or not view.verified or known is None:
             return known
@@ -232,8 +232,10 @@ class Knowledge:
     def record_for_gossip(self) -> ClusterRecord | None:
         """The cluster record that this node compares with those of other nodes by gossip.
 
-        It is None while the node could not accept a record from them. A member that does not serve
-        saves no record, but its operators still want to see the newest one.
+        A serving member uses the record on its disk. Any other node does not save records, so it
+        uses the newest one that it knows, and thus still learns of newer ones to show to operators.
+        The result is None if there is no record, or if such a node's record is not from the store
+        that confirmed the node.
         """
         if self.registration.member_state is MembershipState.SERVING:
             return self.persisted_state.record
@@ -244,8 +246,8 @@ class Knowledge:
     def origin(self) -> Origin | None:
         """The membership and acting version that this node's writes to shared data carry.
 
-        The store refuses a write if either is outdated (R8). It is None while the node may not
-        write.
+        The store refuses a write if either is outdated (R8). The result is None while the node may
+        not write.
         """
         record, operating = self.persisted_state.record, self.operating
         if not self.registration.registered or operating is None or record is None:
@@ -262,7 +264,8 @@ class Knowledge:
     def accepts_record(self, record: ClusterRecord) -> bool:
         """True if a cluster record comes from the store that has confirmed this node (R24).
 
-        Both the cluster and the store's last verification must be the same.
+        The record must be of the same cluster. And the store must not have been checked for lost
+        writes again since the confirmation, as happens after a restart or failover.
         """
         known = self.record
         return (

@@ -1,4 +1,4 @@
-"""The state that a node keeps on disk, including the token of each start.
+"""The state that a node keeps on disk, including the random token that identifies each start.
 
 Theory of operation: a node acts on a new state only once it is on disk (R11). Only one save is
 under way at a time; a record that arrives in the meantime is kept in `next_record`.
@@ -43,8 +43,9 @@ class Persistence:
     def blocks_requests(self) -> bool:
         """True while the node must not send requests, because its state is not yet on disk.
 
-        A member whose disk is full may still send reports. A new start may not, because it is
-        admitted only with a token that is on disk.
+        The result turns false after a failed save, so that a member with a full disk can still
+        report. That exception does not hold while the node saves a new identity, because it may
+        register only under an identity that is on disk.
         """
         if self.wanted is None:
             return False
@@ -53,22 +54,25 @@ class Persistence:
         return not self.failures or not same
 
     def save(self, state: PersistedState) -> list[Effect]:
-        """Write a state to disk."""
+        """Begin to write a new state of the node to its disk."""
         self.wanted = state
         return [Persist(state)]
 
     def save_later(self, record: ClusterRecord) -> None:
-        """Keep a cluster record that arrived during a save for the next one, if it is newest."""
+        """Keep a cluster record that arrived while the node was writing to disk, to save it next.
+
+        Only the newest such record is kept.
+        """
         if is_newer(record, self.next_record):
             self.next_record = record
 
     def take_next_record(self) -> ClusterRecord | None:
-        """Return and forget the cluster record that arrived while the last save was running."""
+        """Return and forget the cluster record that arrived while the node was saving to disk."""
         record, self.next_record = self.next_record, None
         return record
 
     def finish(self) -> None:
-        """Note that the pending write has reached the disk."""
+        """Note that the node's state that was being saved has reached the disk."""
         assert self.wanted is not None
         self.saved, self.wanted, self.failures = self.wanted, None, 0
 
@@ -80,9 +84,10 @@ class Persistence:
         return self.timers.set(Timer.RETRY_SWITCH, now + wait_s)
 
     def begin_new_start(self, confirmed: Version | None = None) -> list[Effect]:
-        """Draw and save a new random token, so that the store admits the node as a new start.
+        """Draw and save a new random token, so that the store sees the node as newly started.
 
-        `confirmed` is the release with which the program may run before that admission, if any.
+        `confirmed` is the release with which the program may run until the store has admitted the
+        node again. With None, the program must wait.
         """
         token = f"{self.rng.getrandbits(128):032x}"
         state = self.newest
@@ -90,14 +95,15 @@ class Persistence:
         return self.save(replace(state, token=token, earlier_tokens=earlier, confirmed=confirmed))
 
     def forget_record(self) -> list[Effect]:
-        """Drop the saved cluster record, and start over as a node that has never joined."""
+        """Drop the cluster record from the disk, and start over as a node that never joined."""
         self.wanted, self.next_record = replace(self.newest, record=None), None
         return self.begin_new_start()
 
     def adopt_token(self, token: str) -> list[Effect]:
-        """Save an earlier token of this node, after the store has admitted it belatedly.
+        """Save to disk that the store has admitted this node under the token of an earlier start.
 
-        The store has registered that earlier start, so its token now proves that the node owns its
+        A token is a random secret that identifies one start of a node. The store can carry out the
+        request of an earlier start late. That start's token then proves that the node owns its
         name.
         """
         state = self.newest
@@ -107,9 +113,10 @@ class Persistence:
 
 
 def _with_earlier(state: PersistedState, token: str) -> tuple[str, ...]:
-    """Return the tokens of earlier admissions to keep, with `token` as the newest.
+    """Return the node's list of earlier tokens with `token` added in front, and the oldest cut.
 
-    Several are kept, because a failover can restore a store that knows only an older one.
+    A token is a random secret that identifies one start of the node to the store. Several are kept,
+    because after a failover the store may know only an older one.
     """
     older = [earlier for earlier in state.earlier_tokens if earlier != token]
     return tuple(filter(None, (token, *older)))[:EARLIER_TOKENS]

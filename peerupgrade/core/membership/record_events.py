@@ -1,4 +1,4 @@
-"""Events that every node reports when it applies a new record."""
+"""The log events that a node reports when the cluster's state in the store has changed."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """A node's registration in the store, and the request that keeps it current.
 
 Theory of operation: `next_request` compares what the store should know about this node with what it
-does know, and returns the request that is missing:
+does know, and returns the request that is missing. To "attach" is to send the state on the node's
+disk to a store that may have lost writes.
 
     no record in the store         init, or attach with the persisted record
     another or outdated record     attach
@@ -49,8 +50,8 @@ class NodeFacts(Struct, frozen=True):
         draining: Whether operations of the previous version or behaviour are still running.
         failure: Why the node cannot confirm the acting version, such as an error of a callback.
         health: The health of the program; None if it is not monitored.
-        preparation: The latest prepare step since the node started.
-        epoch: The highest epoch that the node knows.
+        preparation: The progress of its latest step to get a release ready, such as a download.
+        epoch: The number of the newest master that the node knows of.
         switch: The state and the times of its latest switch to a version.
         now_s: The time on the node's clock.
     """
@@ -68,11 +69,11 @@ class NodeFacts(Struct, frozen=True):
 
 
 class Wait(Struct, frozen=True):
-    """The answer that a node has no request for the store now, and should check again later."""
+    """A result that means: the node has no request for the store now, but should check later."""
 
 
 class Stray(Struct, frozen=True):
-    """The answer that a node must send no request, because its cluster is in another store."""
+    """A result that means: send no request, because the node's cluster is in another store."""
 
 
 @dataclass(slots=True)
@@ -81,11 +82,12 @@ class Registration:
 
     Attributes:
         registered: Whether the store has this process as a member.
-        member_state: Its membership state, by the last reply and the node's own decisions.
+        member_state: Whether the node serves, waits on standby or is out of service.
         admit_again: Whether the node must be admitted again, for example with other versions.
-        attached_in: The id of the last quarantine in which the node has sent the store its saved
-            state.
-        confirmed: The id of the store's verification under which the registration was confirmed.
+        attached_in: Identifies the last time that the store was checked for lost writes, and the
+            node sent it the state from its disk.
+        confirmed: Identifies the store's check for lost writes that was the latest one when it
+            confirmed this registration.
         refused_at: The cluster record under which a request was refused. The request is not
             repeated until the record changes.
         reported: The state that the store has confirmed.
@@ -110,7 +112,7 @@ class Registration:
         self.admit_again, self.refused_at = True, NO_MARK
 
     def withdraw_admission(self) -> None:
-        """Cancel the node's return to service, and make it report again that it is away.
+        """Cancel the node's return to service, and make it report again that it is out of service.
 
         The report is needed because a request for admission may still be on its way.
         """
@@ -131,9 +133,9 @@ class Registration:
     ) -> bool:
         """Note that the store has admitted the node; return True for a new registration.
 
-        `config` is the node's current configuration, and `incarnation` is the one on its disk. With
-        `in_upgrade`, the node is out of service for its upgrade, and finishes that before it serves
-        (R26).
+        `config` is the node's current configuration, and `incarnation` is the number of the
+        registration on its disk. `in_upgrade` says that the node is in the middle of its upgrade,
+        so it stays out of service although it was admitted (R26).
         """
         record = reply.view.record
         assert record is not None
@@ -172,9 +174,10 @@ class Registration:
             self.confirmed = view.record.verification
 
     def refused(self, request: Request, view: View, config: NodeConfig) -> None:
-        """Note a refusal, so that the request is not repeated under the same cluster record.
+        """Note that the store has refused a request, so that it is not repeated in vain.
 
-        An admission is repeated if the node's versions or details have changed meanwhile (R32).
+        The node waits until the cluster record changes. But it asks to join again at once if its
+        versions, address or labels have changed since it sent the request (R32).
         """
         self.refused_at = record_mark(view)
         if isinstance(request, Admit):
@@ -189,6 +192,7 @@ class Registration:
     ) -> Request | Wait | Stray | None:
         """Return the request that the store needs next from this node; None if it is up to date.
 
+        `Wait` means to check again later, and `Stray` that the node's cluster is in another store.
         `view` is the store's latest reply, and `number` is the sequence number for the request.
         `rng` draws the id of a new cluster.
         """
@@ -225,7 +229,11 @@ class Registration:
         return make_report(facts.config, incarnation, generation, away, number)
 
     def _has_attached(self, view: View) -> bool:
-        """True if sending the node's saved state to this store again would not help."""
+        """True if the node need not send the store its saved state, to make up for lost writes.
+
+        Either the node has already sent that state, or the store has refused it and has not changed
+        since. `view` is the store's latest reply.
+        """
         attached = self.attached_in == view.verification != 0
         lost = view.verified  # the store claims to be complete, but knows less than this node
         return (attached and not lost and not self.renew) or record_mark(view) == self.refused_at

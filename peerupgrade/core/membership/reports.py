@@ -24,7 +24,10 @@ from peerupgrade.core.model.versions import Version
 
 
 class Reported(Struct, frozen=True):
-    """The state of a member that its reports carry, as due or as confirmed by the store."""
+    """The facts that a member reports to the store, such as its versions and its health.
+
+    A node compares what it should report now with what the store has last accepted.
+    """
 
     membership: MembershipState
     installed: Version | None = None
@@ -40,7 +43,7 @@ class Reported(Struct, frozen=True):
 
     @classmethod
     def of(cls, row: Member | Report) -> Reported:
-        """Extract the reported state from a member or from a report."""
+        """Pick the fields that a node reports about itself from a stored member or a report."""
         return cls(
             row.membership,
             row.installed,
@@ -64,8 +67,8 @@ def acknowledged_revision(
     The master waits until all members know of four kinds of changes: a coming rise of the acting
     version (R19), a newer protocol between nodes (R36), a new number of data partitions (R39), and
     the withdrawal of a version that was on trial (R37). The node acknowledges the newest of them
-    once it is on disk. A withdrawal counts only once the operations of that version have ended,
-    that is, without `draining`.
+    once it is on disk. A withdrawal is not acknowledged while `draining` is true, which means that
+    operations of the withdrawn version still run.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
@@ -164,9 +167,10 @@ def make_member(
     member_state: MembershipState,
     due: Reported,
 ) -> Member:
-    """Build the entry of this node for a store that may have lost it.
+    """Describe this node as a member, to register it with a store that may have lost it.
 
-    `due` supplies the operating version, the health and the progress.
+    `due` is the state that the node would report now. It supplies the version that the node
+    operates at, its program's health, and the progress of its upgrade.
     """
     return Member(
         **_announced(config),

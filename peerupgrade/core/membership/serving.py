@@ -8,9 +8,10 @@ program serves *unconfirmed*: at the version that it had last, and without writi
     an ephemeral node    Whenever it is not confirmed, unless it knows that its release does not fit
                          (R53). If it has never learned a version, its gates have no answer.
 
-The second case trades a guarantee for availability. An ephemeral node that cannot reach a working
-store is forgotten after its lease, so a raise can pass it while it serves (R6, R19). If its release
-is older, that takes a whole bake time (R50).
+The second case trades a guarantee for availability. An ephemeral node, one in a container, that
+cannot reach a working store is forgotten after its lease, so the acting version can rise while it
+still serves (R6, R19). If its release is older, that takes at least the bake time, for which all
+members must run a release before it is activated (R50).
 """
 
 from __future__ import annotations
@@ -41,8 +42,9 @@ def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
 def last_behaviour(membership: Membership) -> Behaviour | None:
     """Return the versions by which gates answer while the node does not operate.
 
-    These are the last versions that the program was told, or None if there were none. An open gate
-    closes only if the node has learned of a downgrade, or that a version on trial was taken back.
+    These are the last versions that the program was told, or None if there were none. They are
+    lowered only if the node has since learned of a downgrade, or that a version on trial was taken
+    back.
     """
     last, record = membership.switch.last, membership.newest_record
     if last is None or record is None or record.acting is None:
@@ -63,7 +65,10 @@ def is_returning(membership: Membership, now: float) -> bool:
 
 
 def is_held_out(membership: Membership) -> bool:
-    """True if the store keeps this node out for a fault of its own, such as its release."""
+    """True if the store does not let this node serve for a reason that lies with the node.
+
+    An example is a release that does not fit the cluster. Merely having to wait does not count.
+    """
     return membership.rule not in _HARMLESS_RULES
 
 

@@ -6,8 +6,9 @@ lost reply, a restart and a store that lost data are all handled in the same way
 
     read -> (init | attach) -> admit -> save -> switch -> drain -> report
 
-This module handles the inputs and replies. What they change is in `knowledge`, and what the node
-does about it is in `following`.
+To "attach" is to send the state on the node's disk to a store that may have lost writes. This
+module handles the inputs and replies. What they change is in `knowledge`, and what the node does
+about it is in `following`.
 """
 
 from __future__ import annotations
@@ -86,7 +87,7 @@ class Membership(Following):
     def start(self) -> list[Effect]:
         """Begin the node's start by saving a random token, which identifies it to the store.
 
-        A saved token that was never admitted is used again.
+        If the disk has a token that the store never admitted, that token is used again.
         """
         self.state_since_s = self.now_s
         if self.config.ephemeral:
@@ -105,7 +106,11 @@ class Membership(Following):
         return self.request_next(now)
 
     def receive_record(self, now: float, record: ClusterRecord) -> list[Effect]:
-        """Apply a broadcast cluster record; read the store instead if its origin is in doubt."""
+        """Apply a cluster record that the store has broadcast.
+
+        If the record may come from another store than the one that confirmed this node, for example
+        after a failover, the node reads the store instead.
+        """
         if not self.accepts_record(record):
             self._stale = True
             return self.request_next(now)
@@ -227,7 +232,7 @@ class Membership(Following):
         return effects + self.request_next(now)
 
     def renew_lease(self, now: float) -> list[Effect]:
-        """Send a report even if nothing has changed, so that the store confirms the membership."""
+        """Renew the node's lease, by sending the store a report even if nothing has changed."""
         self.registration.renew = True
         return self.request_next(now)
 
@@ -291,10 +296,10 @@ class Membership(Following):
                 pass
 
     def _suspend_if_left_behind(self) -> list[Effect]:
-        """Suspend the node if the cluster has settled at a newer version without it.
+        """Suspend the node if the cluster has finished an upgrade to a newer version without it.
 
-        That happens if the store lost the registration while the node could not reach it to restore
-        its state (R17).
+        That happens if the store has lost the node's registration, and the node was cut off for too
+        long to register again (R17).
         """
         record = self.view.record if self.view else None
         operating = self.operating
@@ -353,7 +358,10 @@ class Membership(Following):
         return effects + disk.save(self._with_record(state, record))
 
     def _enter_standby(self, rule: str, record: ClusterRecord) -> list[Effect]:
-        """Suspend the node on standby, and report the reason once."""
+        """Stop operating, because the store has registered the node but does not let it serve.
+
+        `rule` names the reason. If that concerns the node's versions, it is logged once.
+        """
         announced = self.state is NodeState.STANDBY and self.rule == rule
         effects = self._suspend(NodeState.STANDBY, rule_text(rule), rule)
         if rule not in VERSION_RULES or announced:
@@ -426,21 +434,26 @@ class Membership(Following):
     def _excluded(self, reason: str) -> list[Effect]:
         """Stop operating after an exclusion.
 
-        No operator restarts an ephemeral node, so it joins again by itself as a new start.
+        No operator restarts an ephemeral node, one in a container. So such a node joins again by
+        itself, as if newly started.
         """
         if not self.config.ephemeral or self._stop is not None:
             return self._suspend(NodeState.EXCLUDED, reason)
         return self._start_over("it was excluded, and joins as a new incarnation")
 
     def _start_over(self, reason: str) -> list[Effect]:
-        """Suspend the node, give up its registration, and ask to join as a new start."""
+        """Suspend the node, give up its registration, and join again as if newly started."""
         self.registration.end()
         if self.store_failed_s is None:
             self.lease.expect_return(self.now_s)
         return self._suspend(NodeState.SUSPENDED, reason) + self.disk.begin_new_start()
 
     def _forget_record(self, view: View) -> list[Effect]:
-        """Let an ephemeral node drop its saved record, and join the cluster that the store has."""
+        """Drop the cluster record on this node's disk, and join the cluster that the store has.
+
+        An ephemeral node, one in a container, does so if the store has lost the record that it
+        knows.
+        """
         known, stored = self.persisted_state.record, view.record
         effects: list[Effect] = []
         if known and stored and known.acting and stored.acting and stored.acting < known.acting:

@@ -58,7 +58,9 @@ class OperatingState:
     ) -> Effect:
         """Start the program's callbacks that switch it to a version.
 
-        `owed_from` is the version to switch from if the node operates at `version` already.
+        The callbacks are also told the previous version, which is normally the one that the node
+        operates at. `owed_from` replaces it when an earlier switch that did not succeed is
+        repeated.
         """
         if not self.failures:
             self.began_s = now_s
@@ -70,7 +72,10 @@ class OperatingState:
         return Switch(version, self.previous, self.attempt)
 
     def is_current(self, attempt: int) -> bool:
-        """True if a result of the program's callbacks belongs to the switch that is running."""
+        """True if a result of the program's callbacks belongs to the switch that is running.
+
+        `attempt` is the number of the switch of versions that the result came from.
+        """
         return attempt == self.attempt and self.switching is not None
 
     def end_switch(self) -> Version:
@@ -87,7 +92,7 @@ class OperatingState:
         return min(high, low * 2.0 ** min(self.failures - 1, 10))
 
     def delays_ms(self, now_s: float) -> tuple[int, int]:
-        """Return how long ago the last switch of versions began, and how long ago it ended."""
+        """Return the milliseconds since the last switch of versions began, and since it ended."""
         operates_ms = round((now_s - self.operates_since_s) * 1000)
         return round((now_s - self.began_s) * 1000), operates_ms
 
@@ -103,7 +108,8 @@ class OperatingState:
     def behave(self, provisional: Version | None) -> list[Effect]:
         """Turn the trial behaviour of the next version on, or with None turn it off.
 
-        Operations that began earlier keep their behaviour, and the node waits for their end (R37).
+        `provisional` is that next version. Operations that began earlier keep their behaviour, and
+        the node waits for their end (R37).
         """
         if self.version is None or provisional == self.provisional:
             return []
@@ -132,10 +138,10 @@ class OperatingState:
 
 
 def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None:
-    """Return the version from which the program's callbacks must still switch; or None.
+    """Return the version from which the program's callbacks must repeat a switch; or None.
 
-    A switch that has not succeeded is repeated, even if the node operates at the acting version by
-    now (R44).
+    Callbacks that failed or were interrupted may have done half of their work. So they run again,
+    even if the node operates at the acting version by now (R44).
     """
     if state.record is None or switch.version is None or switch.version != state.record.acting:
         return None
@@ -143,9 +149,10 @@ def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None
 
 
 def with_switch_owed(state: PersistedState, record: ClusterRecord) -> PersistedState:
-    """Return the state to save with a note that a new acting version needs a switch.
+    """Return the node's state to save, noting that its program must still switch versions.
 
-    The note keeps a restart from forgetting a switch that has not succeeded (R44).
+    The note is added if `record` has a new acting version, and names the version to switch from. It
+    lets a restarted node repeat a switch that had not succeeded (R44).
     """
     before = state.record.acting if state.record is not None else None
     if before is None or before == record.acting:
@@ -176,9 +183,10 @@ def may_run_unconfirmed(
 ) -> bool:
     """True if the program of a restarted node may run before the store has admitted the node.
 
-    The node itself does not operate (R20). But it never left the cluster, so the acting version
-    cannot have risen without it (R19), and its program fits the cluster as well as before the
-    restart. `newest` is the newest cluster record that the node knows.
+    That is allowed if the node has no lease, has never left the cluster, and still has the release
+    that the store last confirmed. The acting version cannot have risen without such a member (R19),
+    so the program still fits the cluster. The node itself still waits for admission (R20). `newest`
+    is the newest cluster record that it knows.
     """
     progress = state.turn_progress
     return (  # mutant: R20 release

@@ -42,9 +42,9 @@ class MasterHeartbeat(Struct, frozen=True):
     Nodes compare the summary with what they know, and so notice missed broadcasts.
 
     Attributes:
-        epoch: The number of this mastership.
-        record_epoch: The newest epoch in the store. It also grows when the store becomes
-            unverified.
+        epoch: The master's number, which grows with each new master.
+        record_epoch: The newest epoch in the store. It also grows when the store is found to have
+            possibly lost writes.
         revision, members_revision: The revisions of the cluster record and of the members.
         members: The number of members; 0 if it is unknown.
         identity: Identifies the store's server process; "" if it is unknown. It can change without

@@ -94,7 +94,7 @@ class CallStore(Struct, frozen=True):
 
 
 class CallLock(Struct, frozen=True):
-    """Send a request to lock server number `server`."""
+    """Send a request to one of the servers that hold the master's lock, number `server`."""
 
     server: int
     request: LockRequest
@@ -110,13 +110,13 @@ class SetTimer(Struct, frozen=True):
 
 
 class Persist(Struct, frozen=True):
-    """Write the state to the node's disk, durably."""
+    """Write the node's state, such as its copy of the cluster record, durably to its disk."""
 
     state: PersistedState
 
 
 class Switch(Struct, frozen=True):
-    """Run the application's callbacks for a new version, in order."""
+    """Run the program's callbacks that tell it of a new acting version, in order."""
 
     version: Version
     previous: Version | None
@@ -124,14 +124,17 @@ class Switch(Struct, frozen=True):
 
 
 class Operate(Struct, frozen=True):
-    """Let the program operate at `version`; with None, suspend it for the given reason."""
+    """Let the program behave as `version`; with None, suspend it for the given reason."""
 
     version: Version | None
     reason: str
 
 
 class Drain(Struct, frozen=True):
-    """Wait for the program's operations that began under other versions, then report that."""
+    """Wait until the program's operations that began under an earlier version have ended.
+
+    The node's driver then answers with the input `Drained`.
+    """
 
     behaviour: Behaviour
     attempt: int

@@ -25,7 +25,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class StoreReplied(Struct, frozen=True):
-    """The store's reply to a `CallStore` effect; `asked_s` is when the request was sent."""
+    """The store's reply to a request of this node; `asked_s` is when the request was sent."""
 
     requester: Requester
     call: int
@@ -34,7 +34,7 @@ class StoreReplied(Struct, frozen=True):
 
 
 class LockReplied(Struct, frozen=True):
-    """A lock server's reply to a `CallLock` effect."""
+    """The reply of one lock server to a request in the election of the master."""
 
     server: int
     round: int
@@ -55,7 +55,7 @@ class Persisted(Struct, frozen=True):
 
 
 class PersistFailed(Struct, frozen=True):
-    """The state could not be written to disk."""
+    """The node's state could not be written to its disk."""
 
     error: str
 
@@ -141,11 +141,11 @@ class ObservedLatency(Struct, frozen=True):
 
 
 class DocumentsConverted(Struct, frozen=True):
-    """The program has converted a batch of documents, as `ConvertDocuments` asked.
+    """The program has converted a batch of documents of shared data to another format.
 
     Attributes:
         done: One result for each document, with an error if it failed.
-        took_s: The time spent in the codec.
+        took_s: The time spent in the program's conversion functions.
         latency: The latency of the program's own requests in the meantime.
     """
 
@@ -197,7 +197,7 @@ class ChecksMeasured(Struct, frozen=True):
 
 
 class ProgramState(StrEnum):
-    """State of the program beside an agent."""
+    """What happened to the program that an agent runs: started, exited, stopped or restarted."""
 
     STARTED = "started"
     EXITED = "exited"  # unexpectedly, or it could not be started

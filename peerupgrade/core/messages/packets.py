@@ -6,7 +6,7 @@ new ones, each with a higher `number`. Others may only change the condition of i
 and receiving one twice changes nothing.
 
 A heartbeat's `number` does the job of the incarnation number in SWIM. Our `incarnation` is
-something else: the store assigns it to each start of a node.
+something else: a number that the store assigns to each start of a node.
 
 Every packet carries a `Digest`. Two nodes with equal digests know the same heartbeats and record.
 """
@@ -40,13 +40,14 @@ class Heartbeat(Struct, frozen=True):
 
     Attributes:
         incarnation: The number that the store assigned when it admitted this start of the node.
-        number: Grows with each new heartbeat of the node.
+        number: Grows each time the node publishes a new state.
         installed: The installed version as text, because gossip does not compare versions.
         lowest: The lowest supported version.
         address: The `host:port` of its gossip.
         condition: Its reachability, as the sender of the packet sees it.
         operating: The version that it operates at; "" if it does not operate.
-        reported_by: The node that declared it suspect or failed; "" in its own heartbeats.
+        reported_by: The node that declared it suspect or failed; "" if the state comes from the
+            node itself.
         zone, labels: Its configured zone, and as many of its labels as fit.
     """
 
@@ -67,7 +68,7 @@ class Heartbeat(Struct, frozen=True):
 def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
     """Return the labels of a node that fit into its gossip packets; the store has them all.
 
-    A heartbeat must fit into a datagram, or its node could not refute a suspicion.
+    A node's state must fit into one datagram, or the node could not tell others that it is alive.
     """
     fitting, spare = {}, _LABEL_BYTES_MAX
     for label, value in labels.items():
@@ -83,7 +84,7 @@ class Digest(Struct, frozen=True):
     Attributes:
         generation, revision, epoch: Identify the newest cluster record that it has applied; "" and
             0 if it has none.
-        table: A 64-bit hash of all heartbeats, independent of their order.
+        table: A 64-bit hash of the states of all nodes that it knows, independent of their order.
     """
 
     generation: str = ""
@@ -150,9 +151,9 @@ class Update(Struct, frozen=True):
 
 
 class Table(Struct, frozen=True):
-    """A gossip packet with all heartbeats and the cluster record that the sender knows.
+    """A gossip packet with the cluster record and the states of all nodes that the sender knows.
 
-    Unless `answer_to` is "", the receiver sends its own table to that address.
+    Unless `answer_to` is "", the receiver sends a packet of the same kind to that address.
     """
 
     sender: str

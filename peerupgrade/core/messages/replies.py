@@ -26,13 +26,14 @@ class View(Struct, frozen=True):
     def verified(self) -> bool:
         """True if the store can be trusted not to have lost writes.
 
-        That is so if the cluster record was last verified on the very server process that replied.
+        The cluster record names the server process on which the members last checked it. That must
+        be the process that replied, because a restart or failover can lose writes.
         """
         return self.record is not None and self.record.identity == self.identity
 
 
 class SnapshotRead(Struct, frozen=True):
-    """The whole state of the cluster in the store, as the reply to `ReadSnapshot`."""
+    """The store's reply with the whole state of the cluster."""
 
     snapshot: Snapshot
 
@@ -44,7 +45,7 @@ class SeedsFound(Struct, frozen=True):
 
 
 class Admitted(Struct, frozen=True):
-    """The store has registered the node. If it is on standby, `rule` says why.
+    """The store has registered the node. If it may not serve yet, `rule` says why.
 
     `acknowledged_revision` is the revision of the cluster record that the store now assumes the
     node to know.
@@ -58,9 +59,9 @@ class Admitted(Struct, frozen=True):
 
 
 class Attached(Struct, frozen=True):
-    """The store has merged the state that a node had saved on its disk.
+    """The reply that the store has merged a node's saved state, to make up for lost writes.
 
-    A master verifies the store once all members have had time to do the same.
+    The master declares the store trustworthy again once all members have had time to send theirs.
     """
 
     incarnation: int
@@ -83,7 +84,7 @@ class Claimed(Struct, frozen=True):
 
 
 class Refused(Struct, frozen=True):
-    """A rule forbids the request. Nothing was written."""
+    """The store has refused the request, and `rule` names the reason. Nothing was written."""
 
     rule: str
     view: View
@@ -92,7 +93,10 @@ class Refused(Struct, frozen=True):
 
 
 class NotMember(Struct, frozen=True):
-    """The store does not know this start of the node; a tombstone says who excluded it."""
+    """The reply that the sender is not registered, or no longer.
+
+    If it was excluded, `tombstone` says by whom and why.
+    """
 
     view: View
     tombstone: Tombstone | None = None
@@ -105,7 +109,7 @@ class Unverified(Struct, frozen=True):
 
 
 class Conflict(Struct, frozen=True):
-    """The state has changed since the request was decided. Nothing was written."""
+    """The store's state has changed since the sender read it, so nothing was written."""
 
     view: View
 
@@ -144,7 +148,8 @@ class Failed(Struct, frozen=True):
 class Written(Struct, frozen=True):
     """All changes of documents were written.
 
-    `stamps` has the new stamp of each document in the order of the changes, or 0 for a deleted one.
+    A stamp is a number that changes with each write of a document. `stamps` has the new one of each
+    document in the order of the changes, or 0 for a deleted document.
     """
 
     stamps: tuple[int, ...]
@@ -153,8 +158,8 @@ class Written(Struct, frozen=True):
 class Mismatch(Struct, frozen=True):
     """A conditional write was refused, because a document has changed. Nothing was written.
 
-    `index` is the position of that change in the request, and `stamp` is the document's actual
-    stamp.
+    `index` is the position of that document's change in the request. `stamp` is the document's
+    present stamp, a number that changes with each write.
     """
 
     index: int
@@ -162,7 +167,7 @@ class Mismatch(Struct, frozen=True):
 
 
 class MemberRead(Struct, frozen=True):
-    """The reply to `ReadMember`, with the number of the member's registration.
+    """The store's reply with the cluster record and the number of one member's registration.
 
     That number, the incarnation, is 0 if there is no such member.
     """
@@ -177,8 +182,8 @@ class Stale(Struct, frozen=True):
 
     Attributes:
         reason: "acting" if the acting version has changed, "member" if the membership has ended,
-            "fence" if the partition first needs the current cluster record, or "layout" if the
-            shared data is being repartitioned, or has been (R39).
+            "fence" if the server of the data must first be sent the current cluster record, or
+            "layout" if the number of partitions is changing or has changed (R39).
     """
 
     reason: str
@@ -224,7 +229,8 @@ class Scanned(Struct, frozen=True):
 class Imported(Struct, frozen=True):
     """A new partition of the shared data has received copies of documents from the old ones.
 
-    It now knows all keys of the request. `durable` says whether its replicas know them as well.
+    It has now recorded every key of the request, and ignores further copies of them. `durable` says
+    whether its replicas have confirmed that as well.
     """
 
     durable: bool = True
@@ -239,8 +245,8 @@ class Removed(Struct, frozen=True):
 class Moved(Struct, frozen=True):
     """The progress of moving documents to new partitions.
 
-    For each part of a collection, it has the cursor at which to continue and the number of
-    documents that are left.
+    `parts` has an entry for each piece of a collection in an old partition. The entry is the cursor
+    at which to continue, and the number of documents that are left.
     """
 
     parts: Mapping[str, tuple[str, int]]
@@ -257,7 +263,7 @@ class Share(Struct, frozen=True):
 class NoShare(Struct, frozen=True):
     """The store has no documents for this node to convert now.
 
-    The results that the request contained were written.
+    Any converted documents that came with the request were written.
 
     Attributes:
         reason: "done" if nothing is left, "taken" if another node has reserved the work for

@@ -29,7 +29,11 @@ class ReadRecord(Struct, frozen=True):
 
 
 class ReadSnapshot(Struct, frozen=True):
-    """Read the whole state: record, members, exclusions, slots, collections and hooks."""
+    """Read the cluster's whole state from the store, but no documents of shared data.
+
+    That is its record, members, exclusions, permissions to take members down, counters of
+    documents, and the progress of run-once functions such as migrations.
+    """
 
 
 class ReadMember(Struct, frozen=True):
@@ -116,7 +120,7 @@ class Report(Struct, frozen=True):
 class Leave(Struct, frozen=True):
     """Remove a member at its own request.
 
-    With `linger_ms`, the member stays on standby under a last lease of that length, so that the
+    With `linger_ms`, the member stops serving but stays registered for that long, so that the
     acting version cannot rise before a successor has taken its place (R52).
     """
 
@@ -127,14 +131,14 @@ class Leave(Struct, frozen=True):
 
 
 class Exclude(Struct, frozen=True):
-    """Remove a member that is unreachable. That start of the node can never return.
+    """Remove an unreachable member. Its node can return only by starting and registering anew.
 
     Attributes:
-        incarnation: The registration to remove. The request does nothing if the node has registered
-            again.
-        token, epoch: Identify the mastership if a master asks. An operator leaves them empty.
-        lease_until_ms: The end of the lease as the master knows it. A lease that was renewed since
-            then is respected.
+        incarnation: The number of the registration to remove. The request does nothing if the node
+            has registered again.
+        token, epoch: Prove that the sender is the current master. An operator leaves them empty.
+        lease_until_ms: The end of the lease as the master knows it. The member stays if it has
+            renewed its lease since.
     """
 
     id: str
@@ -243,9 +247,9 @@ class TakeSlot(Struct, frozen=True):
 
     Attributes:
         budget: How many members may be down at the same time.
-        token, epoch: Identify the mastership if a master asks. An operator leaves them empty.
+        token, epoch: Prove that the sender is the current master. An operator leaves them empty.
         revision: The revision of the cluster record that the master decided from.
-        others: More members to take down. The slots are granted for all of them, or for none.
+        others: More members to take down. The permission is granted for all of them, or for none.
     """
 
     id: str
@@ -263,7 +267,7 @@ class TakeSlot(Struct, frozen=True):
 
 
 class SlotOutcome(StrEnum):
-    """What happened to a member while somebody had permission to take it down."""
+    """How a permission to take a member down ended: it is up again, never went down, or is gone."""
 
     UP = "up"  # it was down and operates again
     UNUSED = "unused"  # it was not taken down
@@ -273,8 +277,9 @@ class SlotOutcome(StrEnum):
 class ReturnSlot(Struct, frozen=True):
     """Give back the permission to take a member down, its slot.
 
-    The store checks that a member is `UP`; for the other outcomes it trusts the caller. `token`,
-    `epoch` and `others` are as for `TakeSlot`.
+    If `outcome` says that the member is up again, the store checks that; any other outcome it
+    believes. A master identifies itself with `token` and `epoch`. `others` names more members whose
+    slots are given back in the same request.
     """
 
     id: str
@@ -293,8 +298,8 @@ class ReturnSlot(Struct, frozen=True):
 class Claim(Struct, frozen=True):
     """Become master: ask the store for the next epoch, a number that grows with each master.
 
-    The store refuses writes with an older epoch, so it serves as a fencing token. The node must
-    hold the lock in the store with `token`.
+    The store refuses writes with an older epoch, which shuts out earlier masters. The request
+    succeeds only if the node holds the master's lock, which `token` proves.
     """
 
     id: str
@@ -351,9 +356,9 @@ class SaveHook(Struct, frozen=True):
 class Attach(Struct, frozen=True):
     """Send the state on a node's disk to a store that may have lost writes.
 
-    A node that operates keeps the number of its registration, its incarnation. A node that has just
-    started gets a new one. A node without saved state is registered on standby, where it does not
-    serve, so that there is a candidate for master.
+    That also registers the node. One that is operating keeps the number of its registration, and
+    one that has just started gets a new number. A node without saved state may not serve yet, but
+    is registered so that some node can become master.
     """
 
     member: Member
@@ -368,11 +373,12 @@ class Fence(Struct, frozen=True):
     A partition may be on another server, and cannot read the record or the members itself (R38).
 
     Attributes:
-        identity: The partition's server process, which was read before the record.
+        identity: Identifies the partition's server process, as it was before the record was read.
         record: The cluster record, as read from the cluster's own store.
         writer: A member that wants to write, or must no longer do so; "" for none.
-        incarnation: The writer's registration; 0 if it is no longer a member.
-        members_revision: The revision of the members when the writer was read.
+        incarnation: The number of the writer's registration; 0 if it is no longer a member.
+        members_revision: The store's count of changes to members, when it was asked about the
+            writer.
     """
 
     identity: str
@@ -440,11 +446,11 @@ class StoredDocument(Struct, frozen=True):
 
 
 class Put(Struct, frozen=True):
-    """Write one document.
+    """Write one document of shared data.
 
     Attributes:
-        expect: The stamp that the document must have now. With 0 it must not exist, and with None
-            there is no condition.
+        expect: The stamp that the document must have now; a stamp is a number that changes with
+            each write. With 0 the document must not exist, and with None there is no condition.
     """
 
     key: str
@@ -455,7 +461,11 @@ class Put(Struct, frozen=True):
 
 
 class Delete(Struct, frozen=True):
-    """Delete one document, if it exists. Unless `expect` is None, it must have that stamp."""
+    """Delete one document of shared data, if it exists.
+
+    Unless `expect` is None, it must equal the document's stamp, a number that changes with each
+    write.
+    """
 
     key: str
     expect: int | None = None
@@ -494,11 +504,13 @@ class Scan(Struct, frozen=True):
 
 
 class Import(Struct, frozen=True):
-    """Copy documents to their new partition, unless it knows their keys already (R39).
+    """Copy documents to their new partition, while the number of partitions changes (R39).
+
+    The partition ignores the copy of any key that it already knows, because its entry may be newer.
 
     Attributes:
-        layout: The number of the layout to which this partition belongs.
-        documents: Each key with its document, or with None if the earlier layout does not have it.
+        layout: The number that identifies the new division of the data into partitions.
+        documents: Each key with its document, or with None if the old partition does not have it.
     """
 
     collection: str
@@ -514,10 +526,11 @@ class Remove(Struct, frozen=True):
 
 
 class MoveDocuments(Struct, frozen=True):
-    """Move about `count` documents of each given part to their new partitions.
+    """Move shared data to its new partitions, about `count` documents from each of the `parts`.
 
     Attributes:
-        parts: Parts of collections in the earlier layout, each with the cursor where to continue.
+        parts: The names of pieces of collections in the old partitions, each with the cursor at
+            which to continue.
     """
 
     parts: tuple[tuple[str, str], ...]
@@ -537,7 +550,7 @@ class Conversion(Struct, frozen=True):
 class Convert(Struct, frozen=True):
     """Write a batch of converted documents, and ask for the next batch (a "share").
 
-    The store advances its checkpoint in the same transaction.
+    In the same transaction, the store notes how far the conversion has come.
 
     Attributes:
         target: The format to convert to.

@@ -2,7 +2,7 @@
 
 Theory of operation: a rollout changes a few of thousands of members at a time. After each change
 the master decides again, and its metrics may be read. A loop over all members would be too slow for
-that. So rules give `grouped` a function that classifies one member, and the resulting groups are
+that. So callers give `grouped` a function that classifies one member, and the resulting groups are
 cached with the snapshot and its successors (see `Snapshot.updated`). The function sees nothing but
 the member and some further arguments, the "terms". Its result therefore holds until the member or a
 term changes.
@@ -38,7 +38,10 @@ _FEW = 16
 
 @dataclass(slots=True)
 class _Grouping:
-    """The cached groups of one classifying function, and the arguments that they are valid for."""
+    """The cached result of sorting members into groups with one function.
+
+    It is valid as long as that function's further arguments, the `terms`, stay the same.
+    """
 
     terms: tuple[Any, ...]
     members: Mapping[str, Member] = field(default_factory=dict)
@@ -46,7 +49,11 @@ class _Grouping:
     groups: Mapping[Any, frozenset[str]] = field(default_factory=dict)
 
     def move(self, group_of: Mapping[str, Any]) -> None:
-        """Move members to the given groups, without changing groups that callers still hold."""
+        """Put each member named in `group_of` into its new group.
+
+        Changed groups are replaced by new sets, so results that were returned earlier stay as they
+        were.
+        """
         moved = defaultdict[Any, list[str]](list)  # into each group, or out of it
         has_moved = map(ne, group_of.values(), map(self.group_of.get, group_of))
         for name in compress(group_of, has_moved):
@@ -90,9 +97,11 @@ def grouped(
 def _differences(
     snapshot: Snapshot, before: Mapping[str, Member]
 ) -> tuple[Mapping[str, Member], dict[str, None]]:
-    """Return the members that are new or have changed, and the names of those that are gone.
+    """Compare the snapshot's members with those `before`; return the changed and the removed.
 
-    Most groupings were last updated at the same time, so the result is cached for the next call.
+    The first mapping has the new and changed members by name. The keys of the second are the names
+    of removed members. The result is cached, because several callers usually ask for the same
+    comparison.
     """
     members, last = snapshot.members, snapshot.kept.get(_differences)
     if last is None or last[0] is not before or last[1] is not members:
@@ -113,7 +122,7 @@ def names_where(
 ) -> frozenset[str]:
     """Return the names of the members for which `test(*terms, member)` is true.
 
-    The result is cached as in `grouped`, so `test` must be a module-level function.
+    The result is cached with `test` as its key, so `test` must be a module-level function.
     """
     return grouped(snapshot, test, *terms).get(True, _NOBODY)
 
@@ -123,7 +132,7 @@ def members_where(
 ) -> list[Member]:
     """List the members for which `test(*terms, member)` is true, sorted by name.
 
-    The result is cached as in `grouped`, so `test` must be a module-level function.
+    The result is cached with `test` as its key, so `test` must be a module-level function.
     """
     return by_name(snapshot, names_where(snapshot, test, *terms))
 
@@ -152,10 +161,10 @@ def record_without_turns(snapshot: FormedSnapshot) -> FormedRecord: ...
 @overload
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord: ...
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
-    """Return the cluster record without the fields that every commit of a rollout changes.
+    """Return the cluster record without the fields that change at every step of a rollout.
 
-    These are the revision and the progress of node upgrades ("turns"). The rest rarely changes, so
-    passing it to `grouped` keeps the cached groups valid.
+    These are the record's revision and the progress of node upgrades. The rest rarely changes, so
+    results that are cached for this reduced record stay valid longer.
     """
     return _record_without_turns(snapshot)
 

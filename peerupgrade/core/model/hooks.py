@@ -20,9 +20,10 @@ class HookPhase(StrEnum):
 
     @property
     def command(self) -> str:
-        """The name under which an agent announces that it has a command for this phase.
+        """The name under which an agent tells the store that it has a command for this phase.
 
-        Unlike the hook of a program, such a command runs for every version.
+        The phase is either before or after the acting version rises. The command runs once for the
+        cluster in every upgrade, whereas a program's functions belong to particular versions.
         """
         return f"{self}_command"
 
@@ -64,10 +65,9 @@ class HookState(Struct, frozen=True):
     def forbids_downgrade(self) -> bool:
         """True if this run-once function ("hook") forbids a return to a version below its own.
 
-        Every hook of a program forbids that. The commands of agents run for every version, so the
-        same rule would forbid all downgrades. A command that runs before the acting version rises
-        must be compatible with the older version anyway, and a migration command reports whether it
-        is reversible.
+        A function of the program always forbids it. An agent's command runs for every version, so
+        it would forbid all downgrades if it were treated alike. It therefore forbids one only if it
+        is a migration, and has not reported that it can be reversed.
         """
         if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
             return True
@@ -84,7 +84,7 @@ def command_hook_name(phase: HookPhase, downgrades: int) -> str:
 
 
 class Job(Struct, frozen=True):
-    """The run-once functions ("hooks") due either before or after the acting version rises.
+    """A set of run-once functions ("hooks") that are due, before or after the acting version rises.
 
     These are the hooks of all versions newer than `above`, up to and including `upto`.
     """
@@ -94,5 +94,8 @@ class Job(Struct, frozen=True):
     upto: Version
 
     def covers(self, phase: str, version: Version) -> bool:
-        """True if this job includes the run-once functions ("hooks") of this phase and version."""
+        """True if this set of due run-once functions includes those of a phase and version.
+
+        The phase is either before or after the acting version rises.
+        """
         return phase == self.phase and self.above < version <= self.upto

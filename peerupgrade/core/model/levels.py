@@ -33,7 +33,7 @@ HIGHEST_LEVEL = 4
 
 
 class Level(int):
-    """The protocol level from which every member of a cluster respects a feature."""
+    """The first level of the protocol between nodes at which all of them respect some feature."""
 
 
 ANY = Level(0)

@@ -17,7 +17,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class MembershipState(StrEnum):
-    """Whether a registered member serves, waits on standby, or is away for an upgrade."""
+    """Whether a member serves, may not serve yet (standby), or is stopped or upgrading (away)."""
 
     SERVING = "serving"
     STANDBY = "standby"  # counts for the acting version, but may not operate yet
@@ -49,7 +49,11 @@ class Health(Struct, frozen=True):
 
     @property
     def waits_for(self) -> HealthWait | None:
-        """The harmless reason, such as too few samples, why the health is unknown; or None."""
+        """Why the health is unknown, if the program is merely being observed for a while.
+
+        An example is a check that has too few samples so far. In all other cases the result is
+        None.
+        """
         return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
 
 
@@ -114,10 +118,11 @@ class Member(Struct, frozen=True):
         return "" if failure is None else failure.detail
 
     def gossips_here(self, unverified_since_ms: int) -> bool:
-        """True if the member has a gossip address that it registered with this very store.
+        """True if the member has a gossip address that can be trusted to belong to this cluster.
 
         A store that was copied from another cluster also has the addresses of that cluster's nodes.
-        So an address counts only if the member has changed since the store last became unverified.
+        So an address counts only if the member's entry has changed since `unverified_since_ms`,
+        when the store was last found to have restarted or been replaced.
         """
         return bool(self.gossip) and self.changed_at_ms >= unverified_since_ms
 
@@ -135,9 +140,9 @@ def slot_owner(rollout_id: str) -> str:
 
 
 def rollout_of(owner: str) -> str:
-    """Return the id of the rollout that an owner name stands for; "" for any other owner.
+    """Return the rollout's id from the name of whoever has permission to take a member down.
 
-    The name is that of the owner of a slot, the permission to take a member down.
+    The result is "" if that owner is not a rollout, but an operator or a script.
     """
     return owner.removeprefix(_ROLLOUT) if owner.startswith(_ROLLOUT) else ""
 
@@ -158,7 +163,10 @@ class Slot(Struct, frozen=True):
 
 
 class Tombstone(Struct, frozen=True):
-    """The note that a member was excluded, which keeps that start of it from returning."""
+    """The store's note that a member was excluded, by whom and why.
+
+    It keeps the excluded process from joining again.
+    """
 
     id: str
     incarnation: int

@@ -25,9 +25,9 @@ class SwitchObstacle(Enum):
 
 
 class SwitchFailure(Struct, frozen=True):
-    """Why a member has not switched to the acting version, decoded from `Member.failure`.
+    """Why a member has not switched to the acting version: the kind of obstacle, and a detail.
 
-    The detail names the running operation, the schema revision or the error.
+    The detail names the operation that still runs, the database schema change, or the error.
     """
 
     obstacle: SwitchObstacle
@@ -35,12 +35,12 @@ class SwitchFailure(Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """The text that is stored in `Member.failure` for this failure."""
+        """This reason for not switching versions as text, in the form that the store keeps."""
         return self.obstacle.value + self.detail
 
 
 def read_failure(text: str) -> SwitchFailure | None:
-    """Decode a stored `Member.failure`; return None if the member reports no failure."""
+    """Decode a member's stored text about why it has not switched versions; None if it is ""."""
     if not text:
         return None
     obstacle = next(obstacle for obstacle in SwitchObstacle if text.startswith(obstacle.value))
@@ -68,7 +68,10 @@ def samples_note(check: str, taken: int, needed: int, error: str) -> str:
 
 
 def read_wait(note: str) -> HealthWait | None:
-    """Decode the harmless reason in the note of an unknown health; None for any other note."""
+    """Tell from a program's health note which harmless wait it describes; None if none.
+
+    The program may be waiting for more samples of a check, or for a required running time to pass.
+    """
     if note == BAKE_NOTE:
         return HealthWait.BAKE
     return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None

@@ -38,14 +38,14 @@ class FormerDataclass(Struct, frozen=True):
 
 
 class OldNodeStatus(FormerDataclass, frozen=True):
-    """Attributes that only older releases of `NodeStatus` document."""
+    """A base class that keeps the former names of some attributes of a node's status working."""
 
     master_silent_s = property(attrgetter("since_heartbeat_s"))
     store_silent_s = property(attrgetter("store_unreachable_s"))
 
 
 class OldClusterRecord(Struct, frozen=True):
-    """Attributes that only older releases of `ClusterRecord` document."""
+    """A base class that keeps the former names of some attributes of the cluster record working."""
 
     raising = property(attrgetter("is_raising"))
     settled = property(attrgetter("is_settled"))

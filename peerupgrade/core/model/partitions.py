@@ -25,8 +25,8 @@ class Layout(Struct, frozen=True):
         number: Grows with each change, so that no two layouts use the same keys.
         partitions: The number of partitions. If the first layout has just one, the data is in the
             cluster's own store.
-        generation: The id of the cluster. It is "" for the first layout, so that a new cluster
-            takes that data over.
+        generation: The id of the cluster that owns the partitions. It is "" until the number of
+            partitions first changes, so that a cluster that forms anew finds the same data.
     """
 
     number: int = 0
@@ -40,18 +40,18 @@ class Layout(Struct, frozen=True):
 
     @property
     def places(self) -> tuple[Place | None, ...]:
-        """All partitions of this layout; a single None stands for the cluster's own store."""
+        """All partitions of the shared data; a single None if it is in the cluster's own store."""
         if self.is_own_store:
             return (None,)
         return tuple(Place(self, partition) for partition in range(self.partitions))
 
     def place_of(self, key: str) -> Place | None:
-        """Return the partition that holds a key; None stands for the cluster's own store."""
+        """Return the partition of shared data that holds a key; None if there are no partitions."""
         return None if self.is_own_store else Place(self, partition_of(key, self.partitions))
 
 
 class Place(Struct, frozen=True):
-    """A place where shared data is stored: one partition of one layout."""
+    """One partition of the shared data, identified by its number and the division it belongs to."""
 
     layout: Layout
     partition: int

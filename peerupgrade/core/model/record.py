@@ -4,8 +4,8 @@ Theory of operation: the store holds one `ClusterRecord`, one `Member` for each 
 a counter `members_revision` that grows with every change of a member. The master decides from a
 `Snapshot` of all three. The store accepts the decision only if none of them has changed since.
 
-Records of one generation are ordered by `(revision, epoch)`: a commit creates a new revision, a new
-mastership a new epoch at the same revision.
+The successive records of one cluster are ordered by `(revision, epoch)`. Each change of the record
+increases the revision. Each new master increases the epoch, and keeps the revision.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class Downgrade(Struct, frozen=True):
         by, reason, at_ms: The author, reason and time of the request.
         formats: The formats of documents that this version can read, among those that are in use or
             known to a member.
-        formats_enforced: Whether writes in other formats are refused. A commit sets it after it has
-            found no document in another format.
+        formats_enforced: Whether writes in other formats are refused. The master sets it after it
+            has found no document in another format.
         rollout: The rollout that installs the version, and begins when the acting version is
             lowered. With None, the members keep their software.
     """
@@ -121,10 +121,11 @@ class Repartition(Struct, frozen=True):
 
 
 class ClusterRecord(OldClusterRecord, frozen=True):
-    """The state that the cluster agrees on; the versions are None until it has formed.
+    """The cluster's shared state in the store: its versions, its master and its rollout.
 
-    Rules that need the versions take a `FormedRecord`. The `generation` is a random id of the
-    cluster. The `revision` grows with each change, and the `epoch` with each new master.
+    The versions are None until a new cluster has chosen its first acting version; `FormedRecord` is
+    the type for afterwards. The `generation` is a random id of the cluster. The `revision` grows
+    with each change, and the `epoch` with each new master.
     """
 
     generation: str
@@ -176,21 +177,26 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def era(self) -> int:
-        """A number that grows each time the store is verified or gets a new cluster.
+        """A number that grows whenever the cluster forms anew or recovers from lost writes.
 
-        Revisions can repeat after the store has lost writes. Comparing the era first puts the lost
-        state before everything that followed. Both events are numbered by the store's clock.
+        It is the time of the latest such event on the store's clock. The revision numbers of
+        records can repeat after the store has lost writes. Comparing this number first sorts a lost
+        record before all later ones.
         """
         return max(self.verification, self.created_at_ms)
 
     @property
     def order(self) -> tuple[int, int]:
-        """The revision and epoch, by which the records of one cluster sort from old to new."""
+        """A key that sorts the successive records of one cluster from old to new.
+
+        It is the revision, which grows with each change, and the epoch, which grows with each
+        master.
+        """
         return (self.revision, self.epoch)
 
     @property
     def next_id(self) -> str:
-        """The id for a rollout or a node upgrade that begins with the next revision."""
+        """The id for a rollout or node upgrade that begins with this record's next change."""
         return f"{self.epoch}.{self.revision + 1}"
 
     @property
@@ -206,7 +212,10 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return self.downgrade.formats
 
     def refuses_format(self, format_: str) -> bool:
-        """True if a downgrade, or a version that is only on trial, forbids writing this format."""
+        """True if documents must not be written in this format, because it is too new for now.
+
+        That is so during a downgrade, and for the formats of a version that is only on trial.
+        """
         allowed = self.formats_allowed
         barred = self.probation.formats if self.probation is not None else ()
         # The older release may return, and could not read such a document (R37).
@@ -274,7 +283,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def is_moving(self) -> bool:
-        """True while documents are being moved to a new set of partitions."""
+        """True while documents of shared data are being moved to a new set of partitions."""
         return self.repartition is not None and self.partitions == self.repartition.to
 
     @property
@@ -308,7 +317,11 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def job(self) -> Job | None:
-        """The hooks or migrations that are due now, even if paused; None if no phase is due."""
+        """The run-once functions, such as migrations, that are due now; None if there are none.
+
+        They are described by a range of versions, and by whether they run before or after the
+        acting version rises. An operator's pause does not change the result.
+        """
         if not has_formed(self):
             return None
         # Hooks cannot be undone, so they wait until a probation has passed (R37).

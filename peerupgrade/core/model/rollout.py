@@ -22,7 +22,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class TurnStep(StrEnum):
-    """Steps of a node upgrade, in this order."""
+    """The steps of one node's upgrade, such as drain and install, in their order."""
 
     PREPARE = "prepare"  # while the node serves, before any member of the rollout is drained
     DRAIN = "drain"  # stop sending new work to the node
@@ -61,9 +61,9 @@ class TurnProgress(Struct, frozen=True):
             be on the disk then, or none, whatever the node reports.
         task: The task, such as `restart`, that runs instead of an installation. The node then keeps
             `version`, and `before` is still what its last upgrade has replaced.
-        undo_began: Set once the node undoes an abandoned installation whose release has never
-            served (R43). It is the value of `Turn.interrupts` at that moment, because only a
-            further interrupt gives up the undo as well.
+        undo_began: None unless the node has begun to undo an installation whose release never
+            served (R43). Then it is how often operators had interrupted this upgrade so far. Only a
+            further interruption stops the undoing.
     """
 
     turn: str
@@ -99,9 +99,10 @@ class TurnProgress(Struct, frozen=True):
 
     @property
     def is_undoing(self) -> bool:
-        """True while the node removes a new release that never took over from the old one.
+        """True while the node reinstalls its old release, because the new one never took over.
 
-        That lasts until the release that has kept serving is installed again (R43).
+        The old release has kept serving all along, and must be on the disk for the next start
+        (R43).
         """
         return self.undo_began is not None and self.partly_installed
 
@@ -133,12 +134,12 @@ class Turn(Struct, frozen=True):
     For an upgrade, the rollout holds a slot: the permission to take that member down.
 
     Attributes:
-        id: The epoch and revision in which the turn was given, and its number in that commit.
+        id: Identifies this order. The ids of later orders have higher numbers.
         attempt: Grows when an operator retries. A step that failed in an earlier attempt then runs
             again.
         abandoned: Whether the member returns to service without the upgrade.
         restores: Whether the member gets back what it had before its upgrade in this rollout. If
-            the turn is abandoned, too, it restores only what it has changed itself.
+            `abandoned` is set as well, only the changes made under this order are undone.
         interrupts: How often an operator has asked to end the running step.
         task: The task, such as `restart`, that runs instead of an installation; otherwise "".
     """
@@ -157,31 +158,32 @@ class Turn(Struct, frozen=True):
 class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properties
     """An upgrade of all members, node by node, which the master drives.
 
-    Rules ask for `kind` and `phase`, never for the flags that these are derived from.
+    Code that makes decisions uses the properties `kind` and `phase`, and not the flags below.
 
     Attributes:
         version: The version to install on every member.
         turns: The node upgrades that are in progress.
-        preparing: The orders for members that prepare the version now, or have failed to. They need
-            no slot, because they keep serving.
+        preparing: The orders for members that are getting the release ready, as by a download, or
+            have failed to. These members keep serving.
         prepare_only: Whether the rollout ends once every member has prepared.
         stages_done: How many stages of the strategy are over.
         on_probation: Whether all members have the version, and only its trial period is left.
         skipped: The members that keep their version.
         failed: The members that the rollout itself has skipped since it was last resumed.
         rolling_back: The members that return to their previous version because they became
-            unhealthy. The acting version is held until the rollout ends.
+            unhealthy. The acting version cannot rise until the rollout ends.
         pause: While it is set, no node upgrade begins. Running ones continue.
         aborted: Whether the rollout ends as soon as the running node upgrades have ended.
         rollback: Whether all upgraded members return to their previous version. The acting version
-            is held until the rollout ends.
+            cannot rise until the rollout ends.
         cause: Why the rollout is rolled back, if it has decided that itself.
         turns_done, turns_duration_ms: The number and total duration of the node upgrades that were
             completed without a retry.
         task: What every member runs instead of an installation, such as `restart`; "" if `version`
-            is installed. Members keep their versions, so a task never delays a raise.
-        downgrade: Whether the members get an older version than they have. The acting version is
-            held until the rollout ends.
+            is installed. Members keep their versions, so a task never keeps the acting version from
+            rising.
+        downgrade: Whether the members get an older version than they have. The acting version
+            cannot rise until the rollout ends.
         lowers_later: Whether a downgrade waits for the members to prepare before it lowers the
             acting version (R45). It needs protocol level 4.
     """
@@ -213,7 +215,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @cached_property
     def kind(self) -> RolloutKind:
-        """What the rollout does on each node."""
+        """What the rollout does on each node, such as an upgrade, a downgrade or a restart."""
         return derive_kind(self.task, downgrade=self.downgrade, prepare_only=self.prepare_only)
 
     @cached_property
@@ -230,9 +232,9 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     def holds_raise(self) -> bool:
         """True while this rollout keeps the acting version from rising.
 
-        The admission floor, the oldest release that may join, does not rise either. A trial period
-        of the new version (probation) does not count, because it needs the floor to rise.
-        `commit.lua` has the same rule.
+        That includes the first step of a rise, in which older releases are barred from joining. A
+        rollout in its trial period (probation) does not prevent that step, because the trial needs
+        it. `commit.lua` has the same rule.
         """
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
@@ -311,7 +313,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @cached_property
     def rolling_back_set(self) -> frozenset[str]:
-        """The members that are rolled back individually, as a set for fast lookups."""
+        """The names of members that are rolled back while the rest of the rollout goes on."""
         return frozenset(self.rolling_back)
 
     @cached_property
@@ -324,7 +326,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
 
 class EndedRollout(Struct, frozen=True):
-    """The summary of a rollout that has ended. Its fields are those of `Rollout` at the end.
+    """The summary of a rollout that has ended: its version, its times, and how it ended.
 
     Attributes:
         all_left_out: Whether every member that it was to change was skipped, or has failed.
@@ -347,7 +349,7 @@ class EndedRollout(Struct, frozen=True):
 
     @property
     def kind(self) -> RolloutKind:
-        """What the rollout did on each node."""
+        """What the rollout did on each node, such as an upgrade, a downgrade or a restart."""
         return derive_kind(self.task, downgrade=self.downgrade, prepare_only=self.prepare_only)
 
     @property

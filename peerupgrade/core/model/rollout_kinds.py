@@ -1,9 +1,9 @@
 """What a rollout does on the nodes (its kind), and where it is heading (its phase).
 
 Theory of operation: the stored rollout has one flag for each feature that was added over time,
-because older releases must keep reading it. Rules never test these flags. They ask for `kind` and
-`phase`, and decide with a `match` that has no default case. So whoever adds a kind or a phase gets
-a list of all the rules that must learn of it from the type checker.
+because older releases must keep reading it. Code that makes decisions never tests these flags. It
+asks for `kind` and `phase`, and decides with a `match` that has no default case. So whoever adds a
+kind or a phase gets a list of all the rules that must learn of it from the type checker.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ RESTART = "restart"  # the task that every node knows
 
 
 class RolloutKind(StrEnum):
-    """What a rollout does on each node."""
+    """What a rollout does on each node: upgrade, downgrade, restart, run a task, or prepare."""
 
     UPGRADE = "upgrade"
     PREPARATION = "preparation"  # gets a release ready, and takes no node down

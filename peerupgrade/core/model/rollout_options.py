@@ -1,7 +1,7 @@
 """Rollout strategy: how many nodes are upgraded together, when, and how failures are handled.
 
 Each option is declared once, as a field of `Strategy`. The options of commands, the keys of
-strategy files and the fields of the HTTP interface are derived from it; see `OPTIONS`.
+strategy files and the fields of the HTTP interface are derived from these fields; see `OPTIONS`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _Windows: TypeAlias = Annotated[tuple[str, ...], Meta(max_length=50, title="wind
 
 
 class OnUnhealthy(StrEnum):
-    """Reaction to an upgraded node that becomes unhealthy."""
+    """What a rollout does if an upgraded node becomes unhealthy, such as pause or roll back."""
 
     PAUSE = "pause"
     NODE = "node"  # roll back that node and leave it out
@@ -149,7 +149,9 @@ class Strategy:
     ] = ""
 
     def needs_level(self) -> tuple[int, str]:
-        """Return the protocol level that masters need to respect the options of this strategy.
+        """Return the level of the nodes' protocol that the options of this rollout require.
+
+        A master whose release of peerupgrade has a lower level would ignore these options.
 
         Returns:
             The level, and the names of the options that need it, joined with commas.
@@ -244,7 +246,8 @@ def portable_options(given: Mapping[str, Any]) -> dict[str, Any]:
 def to_options(strategy: Strategy) -> dict[str, Any]:
     """Convert a strategy to the options that operators see, with durations in seconds.
 
-    Unlike in their input, `budget_percent` is an option of its own.
+    `budget_percent` has an entry of its own in the result, although operators enter it as a
+    percentage in `budget`.
     """
     options = {}
     for name, value in asdict(strategy).items():

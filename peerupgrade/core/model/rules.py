@@ -1,4 +1,4 @@
-"""Rules by which requests are refused.
+"""The names of the reasons for which requests are refused.
 
 The Lua scripts answer with the same names. API clients read them as `rule` in an error's JSON.
 """
@@ -9,7 +9,7 @@ from peerupgrade.wording.described import Described
 
 
 class Rule(Described):
-    """Why a request was refused; `core/refusals.py` has the message for each."""
+    """The reasons for which a request can be refused, such as a release that is too old."""
 
     # Admission by version
     FORMING = "forming", "The cluster has not formed yet."

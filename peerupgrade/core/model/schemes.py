@@ -77,15 +77,19 @@ class Scheme:
     def ends(self) -> tuple[str, str]:
         """The oldest and the newest version that a program with this version list supports.
 
-        If old entries were dropped from the list, the first remaining version must be active,
-        because the program no longer has gates for the dropped ones.
+        If the oldest entries were dropped from the list, the oldest supported version is the first
+        one that remains, because the program has no gates for earlier ones any more. Otherwise it
+        is "0", which stands for the time before the first entry.
         """
         dropped, releases = _places(self.releases)
         return (releases[0] if dropped else "0"), (releases[-1] if releases else "0")
 
     @property
     def warning(self) -> str:
-        """Advice on shortening the version list once it is half full; otherwise ""."""
+        """Advice to shorten the list of versions, once it has half of its permitted length.
+
+        It is "" for a shorter list.
+        """
         chars = sum(len(text) + 1 for text in self.releases)
         if chars <= _LIST_CHARS_MAX // 2:
             return ""
@@ -198,7 +202,10 @@ def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
 
 
 def latest_scheme(scheme: str, other: str) -> str:
-    """Return the stored scheme whose version list reaches further; if equal, the shorter."""
+    """Return whichever of two stored version schemes lists the later versions.
+
+    If both lists end at the same position, the one with the shorter text is returned.
+    """
 
     def order(text: str) -> tuple[int, int]:
         dropped, releases = _places(text.splitlines()[1:])

@@ -1,8 +1,8 @@
 """Whether a member serves its clients, and if not, why.
 
-The rules for slots, budgets and raises and the headline of the status all ask `service_of`, so they
-cannot disagree about a member. It sees only what the store knows. A node that was killed still
-looks as it did, so callers also count the members that gossip cannot reach.
+Rollouts, decisions about the acting version and the status display all ask `service_of`, so they
+cannot disagree about a member. That function sees only what the store knows. A node that was killed
+still looks as it did, so callers also count the members that gossip cannot reach.
 """
 
 from __future__ import annotations
@@ -53,7 +53,10 @@ def service_of(record: ClusterRecord, member: Member) -> Service:
 
 
 def program_service(member: Member) -> Service:
-    """Return whether a member's program is healthy and not drained, ignoring its node."""
+    """Return the condition of a member's program: serving, drained, unhealthy or not proven.
+
+    Whether the member's node is up and has confirmed the acting version is not considered.
+    """
     match member.health.state if member.health is not None else HealthState.HEALTHY:
         case HealthState.UNHEALTHY:
             return Service.UNHEALTHY
@@ -66,14 +69,17 @@ def program_service(member: Member) -> Service:
 def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
     """True unless the member has confirmed that it operates at the acting version.
 
-    The store itself counts such members as down when it permits taking another one down; see
+    The store limits how many members may be down at once, and counts these members as down; see
     `is_down` in `_prelude.lua`.
     """
     return not service_of(record, member).is_confirmed
 
 
 def is_impaired(record: ClusterRecord, member: Member) -> bool:
-    """True if the node operates, but its program is drained or not known to be healthy."""
+    """True if a member has confirmed the acting version, but its program cannot be relied on.
+
+    The program is then unhealthy, not yet known to be healthy, or drained.
+    """
     service = service_of(record, member)
     return service.is_confirmed and service is not Service.SERVING
 

@@ -22,7 +22,7 @@ _Details = TypeVarTuple("_Details")
 
 
 class RefusedCommit(Struct, frozen=True):
-    """The latest decision that the store has refused by one of its rules.
+    """The latest decision of the master that the store has refused, and the rule it broke.
 
     Attributes:
         revision: The revision of the cluster record that the decision was made from.
@@ -74,7 +74,8 @@ class Snapshot(Struct, frozen=True, dict=True):
     def verified(self) -> bool:
         """True if the store can be trusted not to have lost writes.
 
-        That is so if the cluster record was last verified on the very server process that replied.
+        The cluster record names the server process on which the members last checked it. That must
+        be the process that replied, because a restart or failover can lose writes.
         """
         return self.record is not None and self.record.identity == self.identity
 
@@ -85,7 +86,11 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @property
     def parts(self) -> Mapping[str, Mapping[str, CollectionView]]:
-        """The counters of each collection's parts: one part per partition, or a single one."""
+        """The counters of documents, by the name of each collection and then of each of its parts.
+
+        A collection of shared data has one part in each partition, or one if there are no
+        partitions.
+        """
         by_collection: dict[str, dict[str, CollectionView]] = {}
         for name, view in self.collections.items():
             by_collection.setdefault(split_part_name(name)[0], {})[name] = view

@@ -34,7 +34,10 @@ class RolloutStage(NamedTuple):
     wait_ms: int | None
 
     def size_for(self, members: int) -> int:
-        """Return how many of so many members have been upgraded when this stage ends."""
+        """Return how many nodes have been upgraded in all when this stage of a rollout ends.
+
+        `members` is the size of the cluster, which matters if the stage is given as a percentage.
+        """
         return max(1, members * self.size // 100) if self.is_share else self.size
 
 

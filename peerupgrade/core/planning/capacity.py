@@ -22,7 +22,7 @@ class PlannedNode(Struct, frozen=True):
     Attributes:
         is_reachable: False if its lease has ended or gossip cannot reach it.
         is_master: Whether it is master now.
-        hands_over: Whether it hands mastership over before it is taken down.
+        hands_over: Whether it passes the role of master to another node before it is taken down.
         slot_by: Who has permission to take it down; "" if nobody has.
         serves: Whether it is reachable, and operates at the acting version.
     """
@@ -75,9 +75,10 @@ def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[
 def zone_summaries(
     nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
 ) -> tuple[Zone, ...]:
-    """Return the capacity of each zone in a plan.
+    """Count for each zone of a plan its members, those that serve, and the most down at once.
 
-    Each of the `groups` has the nodes that may be down at the same time.
+    Each of the `groups` has nodes whose upgrades may overlap. `budget` is the rollout's limit on
+    nodes that are down at the same time.
     """
     members = Counter(node.member.zone for node in nodes)
     serving, down = Counter(node.member.zone for node in nodes if node.serves), Counter[str]()
@@ -94,7 +95,8 @@ def capacity_warnings(
 ) -> tuple[str, ...]:
     """Return a warning if a planned rollout would leave too few nodes serving.
 
-    Each of the `groups` has the nodes that may be down at the same time.
+    Each of the `groups` has nodes whose upgrades may overlap. `budget` is the rollout's limit on
+    nodes that are down at the same time.
     """
     losses = ([node.member.id for node in group if node.serves][:budget] for group in groups)
     serving, down = sum(node.serves for node in nodes), max(losses, key=len, default=[])

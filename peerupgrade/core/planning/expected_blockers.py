@@ -33,10 +33,12 @@ _NO_TURN = (rollout_reasons.member_down.code, rollout_reasons.unhealthy_before.c
 
 
 class IntermediateVersion(Struct, frozen=True):
-    """A version that the cluster must act at first, because the planned one supports nothing older.
+    """A version that the cluster must reach first, because the upgrade skips too many versions.
+
+    The planned release does not support the current acting version.
 
     Attributes:
-        at_least: The lowest version that would do.
+        at_least: The oldest version that the planned release supports.
         below: The planned version.
         must_support: The oldest version in use, which the intermediate one has to support.
     """
@@ -47,7 +49,11 @@ class IntermediateVersion(Struct, frozen=True):
 
     @property
     def exists(self) -> bool:
-        """True if a version can lie between the required minimum and the planned version."""
+        """True if there is room for a stepping stone between the acting and the planned version.
+
+        A stepping stone must be older than the planned version, yet supported by it. There is none
+        if the planned release supports no older version at all.
+        """
         return self.at_least < self.below
 
 
@@ -56,8 +62,8 @@ def intermediate_version(
 ) -> IntermediateVersion | None:
     """Return the version that the cluster must reach before the planned one; or None.
 
-    `lowest` is the oldest version that the planned release supports. The result is None if that
-    includes the acting version, even if shared data may still have formats that are too old.
+    `lowest` is the oldest version that the planned release supports. The result is None if `lowest`
+    is not above the acting version. Whether the release can read all shared data is not checked.
     """
     if not has_formed(record) or lowest <= record.acting:
         return None
@@ -74,7 +80,9 @@ def refusal_blockers(
 ) -> list[Blocker]:
     """Return a blocker if the cluster would refuse members with the planned version.
 
-    `waits` says whether there are any members to upgrade.
+    `waits` says whether there are any members to upgrade. If there are none, a blocker is returned
+    only for a version that is too old. `intermediate` describes a version that the cluster must
+    reach first, for the remedy.
     """
     rule = decide_admission(record, version, lowest, is_member=True).rule
     too_old = rule in (Rule.INSTALLED_BELOW_ACTING, Rule.INSTALLED_BELOW_FLOOR)
@@ -123,7 +131,8 @@ def plan_blockers(
 ) -> tuple[Blocker, ...]:
     """Combine everything that would block a planned upgrade, without duplicates.
 
-    `own` has the blockers that the plan itself has found.
+    That is the blockers in `own`, which the caller has found, the cluster's present blockers that
+    the upgrade would not remove, and those that the planned `rollout` would meet.
     """
     unique: dict[tuple[Code, str], Blocker] = {}
     today = [

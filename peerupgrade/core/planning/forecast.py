@@ -3,7 +3,7 @@
 Theory of operation: the rules of `core/rollout` decide the order, the batches, the budget, the
 canaries, the stages and the times. Most of them read all members, so replaying every decision of
 the master would take quadratic time. The forecast updates its snapshot only where the rollout stops
-for a review. The tests compare that with a replay of every decision.
+for a review. The tests compare its result with a replay of every decision.
 
 All node upgrades are assumed to take equally long, so those of a batch begin and end together. In
 reality they differ. The order remains the same, and `After` tells how far two batches can overlap.
@@ -32,7 +32,10 @@ from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
 class After(StrEnum):
-    """What a batch waits for: room to take more nodes down, all earlier nodes, or an operator."""
+    """What a batch of node upgrades waits for before it begins.
+
+    That is room to take more nodes down, the end of all earlier upgrades, or an operator.
+    """
 
     PLACE = "place"  # until one member of the previous batch is back
     ALL = "all"  # until all previous members are back
@@ -122,7 +125,7 @@ def _upgraded(snapshot: RolloutSnapshot, rollout: Rollout, names: Sequence[str])
 
 
 class _Queue:
-    """The members to upgrade, in order; also by zone, so that a batch need not read all of them."""
+    """The members that a forecast has yet to upgrade, in order, and also indexed by zone."""
 
     def __init__(self, members: Sequence[Member], record: RolloutRecord) -> None:
         self._record, self._rollout = record, record.rollout

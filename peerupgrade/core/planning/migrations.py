@@ -23,7 +23,7 @@ _LAG_MS = 1000  # how far the master's estimate of the store's clock may be behi
 
 
 class PlannedHooks(Struct, frozen=True):
-    """The hooks of one phase and version that an upgrade would run, and who has them.
+    """The hooks of one phase and version that an upgrade would run, and the members that have them.
 
     Hooks are functions that run once for the cluster, before or after the acting version rises.
     """

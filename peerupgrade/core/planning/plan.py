@@ -1,11 +1,12 @@
 """Plan of an upgrade: what it would do, and what would block it.
 
-Theory of operation: a plan is calculated from one snapshot and changes nothing. Its blockers are
-those that `blockers` would find once the upgrade had begun, except those that the upgrade itself
-removes, and the answer that `admission` would give to the upgraded nodes. So the plan agrees with
+Theory of operation: a plan is calculated from one snapshot and changes nothing. It looks for
+blockers with the same code as a real upgrade, and leaves out those that the upgrade itself would
+remove. It also asks whether the cluster would admit the upgraded nodes. So the plan agrees with
 what happens later.
 
-The hooks and formats of a new version are unknown until one member has it installed.
+The migrations, other run-once functions and data formats of a new version are unknown until one
+member has it installed.
 """
 
 from __future__ import annotations
@@ -39,20 +40,22 @@ class Plan(Struct, frozen=True):
     Attributes:
         version: The planned version.
         lowest: The lowest version that it supports; None if that is unknown.
-        acting, data: The cluster's acting and data version; None before it has formed.
+        acting, data: The acting version, and the oldest version whose formats shared data may have.
+            Both are None before the cluster has formed.
         intermediate: A version that the cluster must reach first, if there is one.
         order: The members to upgrade, first to last.
         batches: The same members in batches; empty without a cluster or without members to upgrade.
         opens_at_ms: When the first batch may begin; None if there is none.
         turn_s: The average duration of a node upgrade in the last rollout; None if there was none.
-        lasts_s: The estimated duration including the bake time, without pauses for operators. If
-            `turn_s` is None, it does not include the node upgrades themselves. None if there is no
-            batch.
+        lasts_s: The estimated duration including the wait before the acting version rises, without
+            pauses for operators. If `turn_s` is None, it does not include the node upgrades
+            themselves. None if there is no batch.
         done: The members that have the version or a newer one.
         skipped: The members that would be left out.
         zones: The capacity of each zone, sorted by name.
-        hold: The current hold of the acting version.
-        steps: The hooks that would run, as far as members have announced them.
+        hold: An operator's order that keeps the acting version from rising, if there is one.
+        steps: The run-once functions, such as migrations, that would run, as far as members have
+            announced them.
         conversions: The conversion of each collection that has documents.
         current_blockers: What blocks the upgrade in progress.
         blockers: What would block the planned upgrade.

@@ -22,7 +22,8 @@ class PlanRequest(Struct, frozen=True):
         current_blockers: What blocks the upgrade in progress.
         unreachable: The members that gossip cannot reach.
         rehearsals: The results of trial conversions of shared data.
-        failing: The blockers for commands that the planning node could not run.
+        failing: The blockers for upgrade commands, such as install, that the planning node cannot
+            run.
     """
 
     version: Version

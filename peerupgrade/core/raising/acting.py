@@ -1,7 +1,8 @@
 """The master's next decision about the acting version, made from one snapshot.
 
-Theory of operation: a raise consists of these commits. Each one is in the store before the next
-begins, so the next master can continue at any point.
+Theory of operation: a raise of the acting version consists of these commits, the master's writes to
+the store. Each one is in the store before the next begins, so the next master can continue at any
+point.
 
     baked      if members ask for a bake time; see `bake`
     floor      admission floor := target; older nodes are no longer admitted, and every
@@ -135,13 +136,14 @@ class DecisionKind(Described):
 
 
 class Decision(Struct, frozen=True):
-    """A decision of the master: the new cluster record to commit, and why.
+    """A decision of the master: the new cluster record to write, and why.
 
     Attributes:
         inputs: What the decision was made from, for the history.
-        proves_data: Whether the commit, once durable, proves that the replicas have all converted
-            data.
-        needs_partitions: Whether the replicas of all partitions must have everything first.
+        proves_data: Whether this write serves to prove that the store's replicas have all converted
+            data. They do once they confirm it, because that data was written earlier.
+        needs_partitions: Whether the replicas of all partitions of shared data must first confirm
+            all earlier writes.
     """
 
     kind: DecisionKind
@@ -156,15 +158,17 @@ class MasterKnowledge(Struct, frozen=True):
 
     Attributes:
         durable: Whether the replicas have confirmed everything written so far.
-        hooks: Whether the application has hooks that must succeed first.
-        hooks_done: The hooks that have succeeded in this mastership.
+        hooks: Whether the application has hooks, run-once functions such as migrations, that must
+            succeed first.
+        hooks_done: The hooks that have succeeded since this node became master.
         data_read: Whether the snapshot's counters of shared data were read after all members had
-            settled.
+            confirmed the acting version.
         audited: The collections in which a complete scan since then has found no older document.
         data_durable: Whether the replicas have everything that was written until the end of these
             scans.
-        moved: Whether all documents have left the previous layout of partitions.
-        since_ms: The time on the store's clock when this mastership first read it.
+        moved: Whether all documents have been moved out of the old partitions, while the number of
+            partitions changes.
+        since_ms: The time on the store's clock when this master first read it.
     """
 
     durable: bool = True
@@ -180,7 +184,8 @@ class MasterKnowledge(Struct, frozen=True):
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
     """Return the master's next change of the cluster's versions; None if none is possible.
 
-    `blockers` explains what it waits for. `now_ms` is the time on the store's clock.
+    The module `blockers` explains what the master waits for in that case. `now_ms` is the time on
+    the store's clock.
     """
     record = snapshot.record
     if record is None:
@@ -239,7 +244,11 @@ def _track_bake(
 def _continue_downgrade(
     snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Begin the next phase of a requested downgrade, or refuse it."""
+    """Return the master's next decision about a requested downgrade; None if it must wait.
+
+    The first decision forbids writes in newer formats, and the second lowers the acting version. If
+    something stands in the way, the decision is to refuse the downgrade.
+    """
     assert record.downgrade is not None
     target = record.downgrade.version
     hindrances = obstacles(snapshot, target)

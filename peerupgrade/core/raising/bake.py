@@ -12,11 +12,12 @@ The master keeps its state in the record, so that it outlives masters and all ot
 Members that join or leave with the same release do not affect it. Otherwise a service that is
 scaled every few minutes would never finish an upgrade.
 
-A member is excluded only after the master has acted on what it knows of that member. So a raise
-passes a silent node with an older release no sooner than one bake time after its exclusion.
+A silent node with an older release keeps the bake time from beginning until it is excluded. So the
+acting version rises no sooner than one bake time after that exclusion.
 
-A master of protocol level 3 knows nothing of this. Until the cluster uses level 4, a member with a
-bake time therefore reports its program as not ready, which those masters respect (R33).
+Masters with an older release of peerupgrade (protocol level 3) know no bake time. Until the cluster
+uses level 4, a member with a bake time therefore reports its program as not ready, which those
+masters respect (R33).
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""What blocks a raise, its settling, the conversion of data and the end of an upgrade.
+"""What keeps the acting version from rising or being confirmed, and an upgrade from finishing.
 
-Theory of operation: the blockers are not a report about the decision, they are the decision. No
-raise happens while `raise_blockers` returns anything. It settles when `settle_blockers` is empty,
-and the store is trusted again when `verify_blockers` is. So `why` always agrees with what the
-master does.
+Theory of operation: the blockers are not a report about the decision, they are the decision. The
+acting version does not rise while `raise_blockers` returns anything. It counts as confirmed
+("settled") when `settle_blockers` is empty, and the store is trusted again when `verify_blockers`
+is. So `why` always agrees with what the master does.
 
-The master asks only whether there is one (`is_raise_blocked`, `has_settled`). In a cluster with a
-thousand members, a list of all would take most of its time.
+The master asks only whether there is any blocker (`is_raise_blocked`, `has_settled`). In a cluster
+with a thousand members, a list of all would take most of its time.
 """
 
 from __future__ import annotations
@@ -75,10 +75,10 @@ def has_raise_ahead(snapshot: Snapshot) -> bool:
 def raise_blockers(
     snapshot: Snapshot, now_ms: int, excused: AbstractSet[str] = frozenset()
 ) -> list[Blocker]:
-    """Return everything that blocks a raise of the acting version.
+    """Return everything that keeps the acting version from rising.
 
-    The list is also empty if there is nothing to raise to; compare `lowest_installed` with the
-    acting version to find out. The members in `excused` are left out if they are away.
+    An empty list does not mean that it will rise, because the members may have no newer release.
+    Members in `excused` are not reported for being out of service.
     """
     away = groups.by_membership(snapshot).get(MembershipState.AWAY, frozenset())
     shown = groups.by_name(snapshot, blocking_names(snapshot) - (away & excused))
@@ -87,12 +87,15 @@ def raise_blockers(
 
 @once_for_each
 def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List the members that delay the next acting version or have not confirmed the current."""
+    """List the members that keep the acting version from rising, sorted by name."""
     return groups.by_name(snapshot, blocking_names(snapshot))
 
 
 def blocking_names(snapshot: Snapshot) -> frozenset[str]:
-    """Name the members that delay the next acting version or have not confirmed the current."""
+    """Return the names of the members that keep the acting version from rising.
+
+    That includes members that have not yet confirmed the present acting version.
+    """
     if not is_formed(snapshot):
         return frozenset()
     record = groups.record_without_turns(snapshot)
@@ -110,9 +113,10 @@ def _is_blocking(record: FormedRecord, target: Version | None, member: Member) -
 
 
 def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
-    """Return the candidate for the next acting version; None if there are no members.
+    """Return the version that the acting version would rise to; None if there are no members.
 
-    The acting version is due to rise only if the result is above it.
+    That is normally the lowest installed version, so it may equal the acting version. Once a rise
+    has been announced, it is the announced version.
     """
     if record.is_raising:
         return record.floor
@@ -133,9 +137,9 @@ def is_switch_refused(snapshot: Snapshot) -> bool:
 def _refuses_downgrade(snapshot: Snapshot, record: ClusterRecord, member: Member) -> bool:
     """True if the member's program failed to switch in a downgrade that can still be undone.
 
-    The cluster then does not wait for this member's confirmation. Until all have confirmed, every
-    serving member supports both versions (R13). So the acting version may return to exactly the
-    version that it came from.
+    The cluster then does not wait for this member to confirm the lower version. Instead, the acting
+    version may return to what it was before the downgrade. That is safe, because every serving
+    member must support both versions until all have confirmed (R13).
     """
     came_from = record.downgraded_from
     if came_from is None or record.level < _RETURNS_LEVEL or not must_confirm(record, member):
@@ -179,7 +183,8 @@ def _raise_blockers(
 ) -> Iterator[Blocker]:
     """Yield what keeps the acting version from rising.
 
-    `candidates` must include every member that may be a cause.
+    Only the members in `candidates` are examined, so it must include every member that may be a
+    cause.
     """
     if not is_formed(snapshot):
         yield from forming_blockers(snapshot, now_ms)
@@ -222,8 +227,8 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
     """Yield a blocker for each serving node whose upgrade has not ended yet (R46).
 
     The node's checks, such as error rates, begin only after its upgrade. Once the acting version
-    has risen, it would be too late to roll the node back. A member on standby is left out, because
-    its release may need the higher acting version in order to serve.
+    has risen, it would be too late to roll the node back. A member that does not serve yet is left
+    out, because its release may need the higher acting version in order to serve.
     """
     rollout = record.rollout
     if rollout is None or rollout.kind.keeps_versions:
@@ -329,11 +334,12 @@ def conversion_blockers(
 ) -> list[Blocker]:
     """Return why shared data does not count as converted yet, after all members have switched.
 
-    Until it does, the data version, the oldest version whose formats may be in use, cannot rise.
+    The data version, the oldest version whose formats may be in use, cannot rise while there are
+    any such blockers.
 
     Args:
-        snapshot: The state, read after the raise had settled. From then on, the number of documents
-            in older formats only falls.
+        snapshot: The state, read after all members had confirmed the acting version. From then on,
+            the number of documents in older formats only falls.
         now_ms: The time on the store's clock.
         audited: The collections, or parts of them, in which a complete scan has found no older
             document.
@@ -459,7 +465,8 @@ def _quarantine_left_s(snapshot: Snapshot, now_ms: int) -> int:
 def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset()) -> list[Blocker]:
     """Return a blocker for each member whose release keeps the upgrade from completing.
 
-    The members in `expected` are not reported for having an older version than others.
+    The members in `expected` are allowed to have an older version than others, for example because
+    a rollout is about to upgrade them.
     """
     record, highest = snapshot.record, highest_installed(snapshot)
     if not has_formed(record) or highest is None:
@@ -500,8 +507,8 @@ def all_blockers(
 ) -> list[Blocker]:
     """Return everything that keeps an upgrade from finishing, except a rollout's own reasons.
 
-    `explain/why` adds those. The list is empty if nothing is unfinished. The members in `expected`
-    are not reported for having an older version, nor those in `excused` for being away.
+    The list is empty if nothing is unfinished. Members in `expected` are not reported for having an
+    older version, and members in `excused` are not reported for being out of service.
     """
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:

@@ -27,8 +27,8 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
     """Return the members that must all report before the master can decide anything.
 
     Returns:
-        Their names. The set is empty if no upgrade is in progress, so that no particular member is
-        awaited. None means that any change may lead to a decision.
+        Their names, or an empty set if the master is idle and waits for nobody.
+        None means that the master must decide again after every change of a member.
     """
     record = snapshot.record
     if record is None or record.acting is None or not snapshot.verified:
@@ -55,9 +55,10 @@ def answering_members(
 ) -> frozenset[str] | None:
     """Return the members that must confirm the master's announcement or change of a version.
 
-    This is a cheap form of `awaited_members`, which looks for no other blockers. `snapshot` has the
-    cluster record that the master has just written, and `acknowledged` has the acknowledgements
-    that arrived before the store's reply. None means that any change may lead to a decision.
+    It is a shortcut for the moment after that write, and ignores all other blockers. `snapshot` has
+    the cluster record that the master has just written. Members whose acknowledgement is already in
+    `acknowledged` are left out. None means that there is nobody in particular to wait for, so the
+    master must decide again after every change.
     """
     record = snapshot.record
     if not has_formed(record) or record.rollout or record.repartition:
@@ -84,10 +85,11 @@ def still_awaited(awaited: frozenset[str] | None, reported: Iterable[str]) -> fr
 
 
 def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) -> bool:
-    """True if the master must decide after a member's change, although it awaits others.
+    """True if a member's change is so important that the master must look at it at once.
 
-    `snapshot` is the state before the change, in which there was nothing to decide. `changed` is
-    the new state of the member, or None if it was removed.
+    While the master waits for certain members, it ignores other changes. The exceptions include a
+    removed member, an older release and a new lease. `snapshot` is the state before the change.
+    `changed` is the new state of the member, or None if it was removed.
     """
     record = snapshot.record
     if changed is None or not has_formed(record):

@@ -2,9 +2,10 @@
 
 Theory of operation: the acting version never falls by accident. A downgrade is requested by an
 operator and committed separately. It is safe only if nothing is left of the newer version that the
-older one could not handle: no document in a newer format, no completed hook of the newer
-version, and no member that does not support the older one. So it starts from a settled cluster in
-which nothing else is in progress. Like a raise, it takes two commits:
+older one could not handle: no document in a newer format, no completed migration or other run-once
+function of the newer version, and no member that does not support the older one. So it starts from
+a cluster whose members have all confirmed the acting version, and in which nothing else is in
+progress. It takes two commits, that is, writes of the master to the store:
 
     formats enforced  no newer document exists, and none can be written from now on
     downgraded        acting := target; every member switches and confirms (R13). Until then,
@@ -12,8 +13,9 @@ which nothing else is in progress. Like a raise, it takes two commits:
 
 The replicas confirm the first commit before the second one. Otherwise a failover could restore a
 newer document that had been deleted. The newer software is still installed, and the master would
-raise the acting version again immediately. So the second commit also sets a hold, or begins the
-rollout of the older version, which holds the acting version until its end.
+raise the acting version again immediately. So the second commit also sets a hold, an order that the
+version must not rise. Or it begins the rollout of the older version, which has the same effect
+until its end.
 
 Operators, plans and the master all use the same list of `obstacles`.
 """
@@ -52,7 +54,7 @@ class Obstacle(Struct, frozen=True):
 
 
 def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
-    """Return everything that forbids a downgrade to `target`."""
+    """Return everything that forbids lowering the acting version to `target`."""
     if not is_formed(snapshot):
         return [
             Obstacle(
@@ -121,7 +123,10 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
 
 
 def _is_requested_by_rollout(record: ClusterRecord) -> bool:
-    """True if a rollout has asked for the downgrade, after members got the release ready."""
+    """True if a rollout has asked to lower the acting version, rather than an operator directly.
+
+    A rollout of an older release does that once all members have got that release ready.
+    """
     is_preparing = record.rollout is not None and record.rollout.phase is RolloutPhase.PREPARING
     return is_preparing and record.downgrade is not None
 
@@ -129,7 +134,8 @@ def _is_requested_by_rollout(record: ClusterRecord) -> bool:
 def _follows_aborted_downgrade(record: ClusterRecord) -> bool:
     """True if members have newer releases only because a downgrade was left unfinished.
 
-    That looks like an upgrade, but must not stand in the way of a downgrade to the right version.
+    Such a cluster looks as if an upgrade were in progress, which would normally forbid a downgrade.
+    In this case another downgrade must stay possible.
     """
     last = record.rollout_end
     return last is not None and last.kind is RolloutKind.DOWNGRADE and last.version == record.acting

@@ -10,10 +10,10 @@ from peerupgrade.errors import RefusedError
 
 
 def require_level(snapshot: Snapshot, level: int, what: str) -> None:
-    """Refuse a feature unless the cluster has reached the protocol level that it needs.
+    """Refuse a feature of peerupgrade that not all nodes of the cluster may understand yet.
 
-    A master with an older release of peerupgrade would ignore the feature (R36). `what` names it in
-    the message.
+    The feature needs `level` of the protocol between nodes. A master with an older release of
+    peerupgrade would ignore it (R36). `what` names the feature in the message.
 
     Raises:
         RefusedError: The cluster uses a lower level; the hint says how it rises.

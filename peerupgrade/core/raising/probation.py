@@ -1,10 +1,10 @@
 """Probation: the next version's provisional behaviour is on, and can still be taken back.
 
-Theory of operation: a rollout can ask for a probation. Its raise then pauses between the floor and
-the commit. All members have the version, and older software is no longer admitted, so behaviour
-that leaves nothing behind may begin on every node. What is stored still follows the acting version,
-and the store refuses newer formats. So the older release could return at any time. A probation ends
-in one of two ways:
+Theory of operation: a rollout can ask for a probation. The acting version then waits for a trial
+period, after the admission floor, the oldest release that may join, has risen. All members have the
+version, and older software is no longer admitted, so behaviour that stores nothing may begin on
+every node. What is stored still follows the acting version, and the store refuses newer formats. So
+the older release could return at any time. A probation ends in one of two ways:
 
     passed     its time is over; the raise continues as without a probation
     withdrawn  by a pause, a rollback, a hold or an older member: every member ends the provisional

@@ -1,6 +1,7 @@
 """Changes of the number of partitions of the shared data, while programs use it (R39).
 
-Theory of operation: a change has four phases, each a commit of the master.
+Theory of operation: a change has four phases, each begun by one write of the master. A "layout" is
+one division of the data into partitions.
 
 1. It is *announced*. Once every serving member has acknowledged that, all nodes look for a document
    in the new layout first, and then in the old one.
@@ -14,7 +15,7 @@ Theory of operation: a change has four phases, each a commit of the master.
 
 There is no way back after the second phase, so a store that has lost one of the later phases
 repeats it, with the same numbers. Layouts have different keys, so nothing of an earlier change is
-in the way. Conversions wait for the end, because documents could pass them.
+in the way. Conversions wait for the end, because they could miss documents that are being moved.
 """
 
 from __future__ import annotations

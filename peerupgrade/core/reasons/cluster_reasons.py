@@ -1,4 +1,4 @@
-"""Reasons about the whole cluster and its store."""
+"""The blockers of an upgrade that concern the whole cluster or its store."""
 
 from __future__ import annotations
 

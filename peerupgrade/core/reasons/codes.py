@@ -33,7 +33,10 @@ class Trait(Flag):
 
 
 class Code(str):
-    """The name of a kind of blocker, with its traits; API clients read it as `code`."""
+    """The name of a kind of blocker, which API clients read as `code`.
+
+    Its `traits` decide how such blockers are shown, and whether an operator must act.
+    """
 
     __slots__ = ("traits",)
     traits: Trait

@@ -1,4 +1,4 @@
-"""Reasons about shared data, and about the program's run-once functions ("hooks")."""
+"""The blockers of an upgrade that concern shared data, or run-once functions such as migrations."""
 
 from __future__ import annotations
 
@@ -44,7 +44,8 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
     """A partition of the shared data does not answer.
 
     Args:
-        first: The first of some consecutive partitions, which usually are on one server.
+        first: The first of some consecutive partitions that do not answer, which usually are on one
+            server.
         last: The last of them.
         partitions: The total number of partitions. Each has its share of a Redis Cluster's slots.
     """
@@ -65,7 +66,8 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
 def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Blocker:
     """Records are moved to other partitions.
 
-    `unmoved` says how many documents are left in each part of the old layout.
+    `unmoved` says how many documents of each collection are left in each old partition, or is None
+    if one of those does not answer.
     """
     left = (
         "an old partition does not answer" if unmoved is None else f"{sum(unmoved.values())} left"
@@ -116,7 +118,10 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
 
 
 def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
-    """Return the blocker for a collection that seems converted, and awaits its final scan."""
+    """Return the blocker for a collection that seems converted, but has yet to be checked.
+
+    The master checks it by scanning all its documents for older formats.
+    """
     evidence = f"{collection.collection}: {_progress_text(collection)}, a final scan is running"
     return converting(record, collection.collection, evidence, "wait: it takes a moment")
 

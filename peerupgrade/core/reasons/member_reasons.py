@@ -1,4 +1,4 @@
-"""Reasons about one member: its versions, its reports, its program."""
+"""The blockers of an upgrade that concern one member: its versions, its reports, its program."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
 
 def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
-    """Return a blocker that ends when the member is started again, or excluded."""
+    """Return a blocker about a member that is not responding, and may be gone for good.
+
+    Its text is the name followed by `predicate`. The remedy is to start or exclude the member.
+    """
     evidence = f"{name} {predicate}"
     return Blocker(code, name, since_ms, evidence, f"start {name} again", may_be_gone=True)
 
@@ -32,9 +35,9 @@ def older_version(
 ) -> Blocker:
     """A member still has an older release.
 
-    That is intended after a rollback, and `not_rolled_back` then names the members that the
-    rollback has left out. It is also intended after a downgrade that has not reached the other
-    members.
+    The remedy depends on the cause. After a rollback, `not_rolled_back` names the members that were
+    left at the newer release. `was_downgraded` says that this member got its release from a
+    downgrade that has not reached all others.
     """
     action = f"install {highest} on {member.id}"
     if not_rolled_back:

@@ -1,4 +1,4 @@
-"""Reasons that only one node can know: what it cannot reach, and why it does not operate."""
+"""The blockers that only one node can know: what it cannot reach, and why it does not operate."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocke
 
 
 def no_quorum(name: str, locks: Sequence[Failed], since_ms: int) -> Blocker:
-    """Return the blocker for too few lock servers to elect a master.
+    """Return the blocker that says that too few lock servers answer to elect a master.
 
-    `locks` has the error of each server that did not vote.
+    `locks` has the error of each server that failed.
     """
     reasons = "; ".join(dict.fromkeys(lock.reason for lock in locks))
     evidence = "too few lock servers answer to elect a master"

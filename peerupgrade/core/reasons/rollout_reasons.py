@@ -1,4 +1,4 @@
-"""Reasons about a rollout and its node upgrades."""
+"""The blockers that explain why a rollout, or the upgrade of one of its nodes, has not finished."""
 
 from __future__ import annotations
 
@@ -290,7 +290,11 @@ def _decide(name: str, progress: TurnProgress) -> str:
 
 @reason("Wait.", Trait.MEMBER | Trait.IN_PROGRESS)
 def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Blocker:
-    """A step is running on a node."""
+    """A step is running on a node.
+
+    `progress` describes that step of the node's upgrade, such as install. `responds` says whether
+    the node is reachable.
+    """
     name, what = member.id, f"from {progress.before.text} to {progress.version.text}"
     if progress.task:
         what = f"task {progress.task!r}"
@@ -422,7 +426,10 @@ def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str
 
 
 def sampling(unhealthy: Blocker) -> Blocker:
-    """Mark an upgraded member's blocker as harmless, because its checks only need samples."""
+    """Return an upgraded member's blocker about its health, reworded as a harmless wait.
+
+    It is used while values such as the error rate have not been measured often enough to judge.
+    """
     return replace(unhealthy, action=_WAIT, is_passing=True)
 
 
@@ -493,7 +500,10 @@ def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     code="probation",
 )
 def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
-    """The new version behaves provisionally before the acting version rises."""
+    """The new version behaves provisionally before the acting version rises.
+
+    During this trial period, which ends at `until_ms`, its new behaviour can still be taken back.
+    """
     return Blocker(
         on_probation.code,
         "",
@@ -556,7 +566,8 @@ def budget_spent(
 ) -> Blocker:
     """Other nodes are down or have the slots.
 
-    A slot is the permission to take a node down, and the rollout's budget allows no further one.
+    A slot is the permission to take a node down, and the rollout's limit on nodes that are down
+    (its budget) allows no further one.
 
     Args:
         member: The member that is next.

@@ -27,8 +27,9 @@ def down_and_budget(
 ) -> tuple[frozenset[str], int]:
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
-    Members that have not confirmed the acting version are not added here, because the store counts
-    them itself when it permits taking a member down.
+    The names are those of members that are being upgraded, are unreachable or, in most cases, have
+    an unhealthy or drained program. Members that have not confirmed the acting version are not
+    added, because the store counts those itself.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -48,9 +49,10 @@ def down_and_budget(
 def slot_budget(
     snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
 ) -> int:
-    """Return the budget to send when asking the store for permission to take a member down.
+    """Return the limit on down members to send with a request to take `member` down.
 
-    It is the rollout's budget, reduced by the members that count as down here but not in the store.
+    The store enforces this limit, but does not know of all members that are down, such as those in
+    `unreachable`. So their number is subtracted from the rollout's own limit.
     """
     down, _ = down_and_budget(snapshot, member, unreachable)
     return rollout_budget(snapshot) - len(down - members_down_in_store(snapshot))
@@ -59,7 +61,8 @@ def slot_budget(
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that the store counts as down.
 
-    These have not confirmed the acting version, or somebody has permission to take them down.
+    These are the members that have not confirmed the acting version, and those that somebody has
+    permission to take down.
     """
     return unconfirmed_members(snapshot).union(snapshot.slots)
 
@@ -70,7 +73,7 @@ def unconfirmed_members(snapshot: Snapshot) -> frozenset[str]:
 
 
 def has_too_many_failures(rollout: Rollout) -> bool:
-    """True if more node upgrades have failed than the strategy allows."""
+    """True if more node upgrades have failed than the rollout's options allow before a pause."""
     return len(rollout.failed) > rollout.strategy.failures  # mutant: health spent
 
 
@@ -83,7 +86,8 @@ def rollout_budget(snapshot: RolloutSnapshot) -> int:
 def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members a rollout may upgrade before it stops for a review.
 
-    It stops after its canary nodes, and at the end of each stage.
+    It stops after its canaries, the first few nodes, and at the end of each stage, a configured
+    number or percentage of members.
     """
     # mutant: STAGE
     return min((canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout)))

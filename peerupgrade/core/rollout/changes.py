@@ -33,7 +33,8 @@ def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Tu
 def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] = ()) -> Rollout:
     """Turn a rollout into the rollback of every upgraded member, except those in `keep`.
 
-    Members that were skipped are included, and rollbacks that have begun continue.
+    Members that the rollout had skipped are rolled back as well if it has changed them. Rollbacks
+    that have begun continue. With `now`, the running steps of upgrades are interrupted.
     """
     turns = tuple(
         abandon_turn(turn, now=now, restores=turn.node not in keep)
@@ -49,7 +50,7 @@ def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] 
 
 
 def _upgrades(rollout: Rollout, turn: Turn) -> bool:
-    """True if a node upgrade was ordered to install the rollout's version, not to remove it."""
+    """True if the order `turn` was given to upgrade a member, rather than to roll it back."""
     return turn.version == rollout.version and (turn.abandoned or not turn.restores)
 
 
@@ -88,13 +89,13 @@ def lift_pause_of(rollout: Rollout, node: str) -> Rollout:
 
 
 def with_rollout(snapshot: FormedSnapshot, rollout: Rollout) -> RolloutSnapshot:
-    """Return the snapshot as if this rollout had begun."""
+    """Return a copy of the snapshot in which the given rollout is in progress."""
     begun = snapshot.updated(record=replace(snapshot.record, rollout=rollout))
     return cast("RolloutSnapshot", begun)
 
 
 def leave_out(snapshot: Snapshot, rollout: Rollout, names: Collection[str]) -> Rollout:
-    """Return a new rollout, which has taken no member down yet, with these members skipped.
+    """Return a rollout that has not begun yet, changed so that it skips the named members.
 
     Raises:
         UnknownMemberError: A name is unknown.
@@ -115,7 +116,11 @@ def changes_of(strategy: Strategy) -> Changes:
 
 
 def check_has_effect(rollout: Rollout, changes: Changes) -> None:
-    """Refuse options that delay or roll back a newer version, if the rollout installs none."""
+    """Refuse options that make sense only for a newer release, if the rollout installs none.
+
+    These are the waiting times before the acting version rises, and the reaction to an unhealthy
+    node. The refusal is a `RefusedError`.
+    """
     if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
         raise RefusedError(
             f"{rollout.title} installs nothing new, so there is nothing to bake or to roll back",
@@ -135,6 +140,6 @@ def check_member(snapshot: Snapshot, rollout: Rollout, node: str) -> None:
 
 
 def replace_turn(rollout: Rollout, turn: Turn) -> Rollout:
-    """Return the rollout with this order in place of the earlier one for the same member."""
+    """Return the rollout with `turn`, an order to upgrade a member, replacing its earlier one."""
     turns = tuple(turn if other.node == turn.node else other for other in rollout.turns)
     return replace(rollout, turns=turns)

@@ -96,7 +96,8 @@ class StartRollout(Struct, frozen=True):
 class StartTask(Struct, frozen=True):
     """Let every member run a task, such as `restart`, except those in `skip`.
 
-    The strategy is that of an upgrade, without what concerns the acting version or a rollback.
+    `strategy` has the same options as for an upgrade, such as how many nodes may be down at once.
+    Options that concern the acting version or a rollback do not apply.
     """
 
     task: str
@@ -226,7 +227,10 @@ def _roll_back_ended(
     record: FormedRecord,
     command: _RolloutCommand,
 ) -> Rollout:
-    """Build the rollback of the last rollout, which has ended; refuse any other command."""
+    """Return a rollout that undoes the last one, for a command given while none is running.
+
+    Only the command to abort with a rollback is possible then. Any other raises `RefusedError`.
+    """
     hint, last = "peerupgrade upgrade start VERSION", record.rollout_end
     if last is None:
         raise RefusedError("no rollout is under way", rule=Rule.NO_ROLLOUT, hint=hint)
@@ -388,7 +392,11 @@ def _rollback_to(
 def _check_supported(
     snapshot: Snapshot, record: ClusterRecord, version: Version, lowest: Version | None
 ) -> None:
-    """Refuse a version that would not be able to serve after its installation."""
+    """Refuse a rollout of a release that does not support the versions that the cluster uses.
+
+    `lowest` is the oldest version that the release supports. With None, that is taken from members
+    that have the release, and nothing is checked if there are none.
+    """
     reported = [
         member.lowest for member in snapshot.members.values() if member.installed == version
     ]
@@ -455,9 +463,10 @@ def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
 
 
 def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
-    """Skip a node, even if the rollout has skipped it itself or is rolling it back.
+    """Return the rollout with a node left out, as an operator's command asks.
 
-    From now on, it counts as skipped by an operator.
+    That also works for a node that the rollout has skipped after a failure, or is rolling back.
+    From now on, the node counts as skipped by an operator.
     """
     node, turn = command.node, rollout.turn_of(command.node)
     check_member(snapshot, rollout, node)
@@ -520,7 +529,7 @@ def _not_restorable(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) 
     Their previous version is below the acting version, so they could not serve with it.
 
     Raises:
-        RefusedError: No other member is left to roll back.
+        RefusedError: There are such members, and all others need no rollback.
     """
     changed = changed_members(snapshot, rollout)
     behind = {

@@ -2,12 +2,14 @@
 
 Theory of operation: no member may have less installed than the acting version, and everything
 stored must be readable for it. `raising/downgrade` ensures both: it lowers the acting version
-first, and the same commit begins the rollout. If the acting version is low enough already, only the
-rollout begins. It takes no member down before all have confirmed the lower version, and holds the
-acting version until its end. Everything else is as in an upgrade.
+first, and the same write to the store begins the rollout. If the acting version is low enough
+already, only the rollout begins. It takes no member down before all have confirmed the lower
+version, and keeps the acting version from rising until its end. Everything else is as in an
+upgrade.
 
-If members have a prepare step, the rollout begins first, and the master asks for the lower acting
-version once all have prepared (R45). So a release that they cannot get changes nothing.
+If members have a step that gets the release ready, such as a download, the rollout begins first,
+and the master asks for the lower acting version once all have prepared (R45). So a release that
+they cannot get changes nothing.
 """
 
 from __future__ import annotations
@@ -41,7 +43,8 @@ from peerupgrade.errors import RefusedError
 class StartDowngrade(Struct, frozen=True):
     """Install an older version on every member, except those in `skip`.
 
-    The strategy is that of an upgrade, without what concerns a newer version.
+    `strategy` has the options of the rollout, such as how many nodes may be down at once. Options
+    that delay or roll back a newer version do not apply.
     """
 
     version: Version

@@ -1,4 +1,4 @@
-"""When the phase of a rollout is over, and what follows: the next phase, or the end."""
+"""Decides when a rollout ends, or moves on to its next phase, such as a trial period."""
 
 from __future__ import annotations
 
@@ -53,7 +53,11 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
 def _after_preparing(
     snapshot: RolloutSnapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
 ) -> Decision | None:
-    """Ask for the lower acting version, once every member has the older release ready (R45)."""
+    """Return the decision to request a lower acting version, in a rollout of an older release.
+
+    The result is None until every member has got that release ready, as by a download (R45). If no
+    member is left to downgrade, the decision ends the rollout instead.
+    """
     if rollout.pause is not None or record.downgrade is not None:
         return None
     if not pending_names(snapshot):  # all were left out, so nothing may change
@@ -77,7 +81,7 @@ def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
 
 
 def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
-    """True if no member is pending or has failed after its upgrade, and nothing is paused."""
+    """True if a rollout is not paused, has no member left to begin, and no upgraded one failed."""
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
     return not failed_after_upgrade(snapshot)
@@ -88,7 +92,8 @@ def _begin_probation(
 ) -> Decision | None:
     """Return the decision to begin the trial period of the new version, if one is due.
 
-    The strategy must ask for this probation, and all members must have the version.
+    A trial period (probation) is due if the rollout's options ask for one, and all members have the
+    new version. Otherwise the result is None.
     """
     has_probation = rollout.kind is RolloutKind.UPGRADE and rollout.strategy.probation_ms
     if not has_probation or not has_raise_ahead(snapshot):
@@ -106,9 +111,10 @@ def _after_probation(
 ) -> Decision | None:
     """Return the decision that ends a rollout after its trial period; None if it is too early.
 
-    The rollout ends once the acting version has risen. But members that were rolled back keep it
-    from rising until the rollout ends. If operators have upgraded them by hand, each would wait for
-    the other, so the decision then is to stop counting these members as rolled back.
+    The rollout ends once the acting version has risen. There is one special case: the acting
+    version cannot rise while the rollout lists members as rolled back. If operators have since
+    upgraded those members by hand, the rollout and the acting version would wait for each other
+    forever. The decision then is to empty that list.
     """
     if not has_raise_ahead(snapshot):
         return _end(snapshot, rollout, now_ms) if _are_all_well(snapshot, rollout) else None
@@ -132,7 +138,10 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
 
 
 def _reason_to_hold(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) -> str:
-    """Explain why the acting version must not rise just because the rollout ends; "" if it may."""
+    """Return why the acting version must be kept from rising after a rollout ends; or "".
+
+    An example is a rollout that was aborted after every node had got the new release.
+    """
     match rollout.kind:
         case RolloutKind.DOWNGRADE:
             if rollout.version >= record.acting:

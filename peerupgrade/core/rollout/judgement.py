@@ -1,9 +1,10 @@
-"""The checks of this node after its upgrade.
+"""Checks of values such as error rates, which decide whether this node's upgrade went well.
 
 Theory of operation: from the end of the node's upgrade to the end of the rollout, all checks are
 measured regularly, and the latest samples are judged. The result is a part of the program's health.
-So the rollout takes no further node down before there are enough samples, the bake time does not
-end before, and the strategy decides what happens if a number is out of bounds.
+So the rollout takes no further node down before there are enough samples, and the wait before the
+acting version rises does not end either. The rollout's options decide what happens if a number is
+out of bounds.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _COMPARED = 3  # nodes without the new version that are measured, too
 
 @dataclass(slots=True)
 class Judgement:
-    """Measures the checks, such as error rates, after this node's upgrade in a rollout.
+    """Measures values such as error rates after this node's upgrade, and judges its health.
 
     Attributes:
         others: Returns the nodes that respond and have another version, for comparison.
@@ -42,7 +43,10 @@ class Judgement:
     _samples: Mapping[str, tuple[Sample, ...]] = field(default_factory=dict)
 
     def reconcile(self, now: float) -> list[Effect]:
-        """Start measuring when this node has been upgraded, and stop when the rollout ends."""
+        """Start or stop measuring this node's checks, such as error rates, as the rollout needs.
+
+        They are measured from the end of the node's upgrade to the end of the rollout.
+        """
         turn = self._turn_to_judge()
         if turn == self._turn:
             return []
@@ -50,7 +54,10 @@ class Judgement:
         return self._judge(now) + (self.measure() if turn else [])
 
     def _turn_to_judge(self) -> str:
-        """Return the id of this node's upgrade in the current rollout; "" if there is none."""
+        """Return the id of this node's upgrade if its checks should be measured now; else "".
+
+        The upgrade must have succeeded in the current rollout, and must not be rolled back.
+        """
         membership, view = self.membership, self.membership.view
         if view is None or not view.verified or view.record is None:
             return self._turn

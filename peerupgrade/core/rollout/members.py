@@ -43,13 +43,13 @@ def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, 
 
 
 def _rank(member: Member, master: str, strategy: Strategy) -> _Rank:
-    """Return a member's sort key in a rollout: older versions first, by zone, the master last.
+    """Return the key by which a rollout sorts its members into the order of their upgrades.
 
-    Members with the label `upgrade=last` come even after the master, because mastership can be
-    handed over to an upgraded member. With `one_zone`, each zone is finished before the next one
-    begins, whatever its versions. So the order does not depend on how long an upgrade takes. With
-    `order_by`, the values of that label count next: numbers first, then texts, then members without
-    the label.
+    These criteria apply, the most important first. Members with the label `upgrade=last` come at
+    the very end, and the master just before them. With the option `one_zone`, members are grouped
+    by zone. With the option `order_by`, they are sorted by the value of that label: numbers, then
+    texts, then members without the label. Finally, older versions come first, and the zone breaks
+    ties.
     """
     last, first = is_last(member), member.zone if strategy.one_zone else ""
     value = member.labels.get(strategy.order_by) if strategy.order_by else ""
@@ -97,7 +97,7 @@ def _by_place(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
 
 
 def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
-    """Return the sort key of a member that the rollout must still change; otherwise None."""
+    """Return a member's sort key in the rollout's queue; None if it is done or skipped."""
     rollout = record.rollout
     rolls_back_alone = member.id in rollout.rolling_back_set
     is_left_out = member.id in rollout.skipped_set and not rolls_back_alone
@@ -149,7 +149,7 @@ def has_version_back(rollout: Rollout, member: Member) -> bool:
 
 
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
-    """Return a key that sorts the members that a rollout has changed, the latest first.
+    """Return a sort key that puts the member that a rollout has changed last in first place.
 
     It is () for a member that the rollout has not changed.
     """
@@ -173,7 +173,7 @@ def _is_in(rollout: Rollout, progress: TurnProgress | None) -> bool:
 def version_before(rollout: Rollout, member: Member) -> Version | None:
     """Return the version that the member had before this rollout; None if it was not upgraded.
 
-    After an abandoned rollback, this is the version that it should have been rolled back to.
+    After a rollback that was given up, this is the version that the member should have got back.
     """
     progress = member.turn_progress
     return None if progress is None else version_replaced(rollout, progress)
@@ -198,8 +198,9 @@ def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None
 def parse_id(id_: str) -> tuple[int, ...]:
     """Split the id of a rollout or node upgrade into numbers that sort by time.
 
-    These are the number of the mastership (epoch), the revision of the cluster record and, if there
-    is one, the position among the node upgrades that began in that revision.
+    The first number grows with each new master, and the second is the revision of the cluster
+    record in which the work began. A third one, if present, tells apart node upgrades that began
+    together.
     """
     return tuple(int(part) for part in id_.split("."))
 
@@ -256,7 +257,10 @@ def _is_upgraded(record: RolloutRecord, member: Member) -> bool:
 def _names_where(
     snapshot: Snapshot, test: Callable[[RolloutRecord, Member], bool]
 ) -> frozenset[str]:
-    """Return the members that pass a test about the rollout; none if there is no rollout."""
+    """Return the names of the members for which `test(record, member)` is true.
+
+    `record` is the cluster record. The result is empty if no rollout is in progress.
+    """
     if not has_rollout(snapshot):
         return frozenset()
     return groups.names_where(snapshot, test, groups.record_without_turns(snapshot))
@@ -265,7 +269,11 @@ def _names_where(
 def failed_after_upgrade(
     snapshot: RolloutSnapshot, failed: Collection[str] = ()
 ) -> list[tuple[Member, str]]:
-    """List upgraded members that have become unhealthy or unreachable, with the reason."""
+    """List upgraded members that have become unhealthy or unreachable, with the reason.
+
+    `failed` names the members that gossip counts as failed. Each reason is a sentence for
+    operators.
+    """
     troubled = groups.names_where(snapshot, is_unhealthy).union(failed)
     if not troubled:
         return []

@@ -1,7 +1,8 @@
-"""The preparation of this node for a rollout, while it serves.
+"""How this node gets a rollout's release ready, for example by downloading it, while it serves.
 
-Theory of operation: the order is part of the cluster record. A preparation changes nothing that
-runs, so it may be interrupted and repeated: after a restart, the node simply prepares again.
+Theory of operation: the master's order to prepare is part of the cluster record. A preparation
+changes nothing that runs, so it may be interrupted and repeated: after a restart, the node simply
+prepares again.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ class NodePreparation:
     _is_stopping: bool = False
 
     def reconcile(self) -> list[Effect]:
-        """Start this node's prepare step if the rollout asks for it, or stop one it has dropped."""
+        """Start or stop getting a release ready on this node, as the rollout's orders require."""
         membership, view = self.membership, self.membership.view
         if view is None or view.record is None:
             return []
@@ -59,7 +60,7 @@ class NodePreparation:
     def ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Report the result of this node's prepare step to the store."""
+        """Report to the store whether this node has got a release ready, as by a download."""
         if order != self.running:
             return []
         self.running, note = None, short_note(note)
@@ -70,7 +71,10 @@ class NodePreparation:
 
 
 def _is_for(progress: TurnProgress | None, turn: Turn | None) -> bool:
-    """True if the progress of a prepare step belongs to this order and attempt of the master."""
+    """True if `progress` is about the master's order `turn` to get a release ready.
+
+    It must also be about the order's current attempt, and not an earlier one.
+    """
     if progress is None or turn is None:
         return False
     return (progress.turn, progress.attempt) == (turn.id, turn.attempt)

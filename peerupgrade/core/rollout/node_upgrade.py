@@ -11,9 +11,10 @@ completed. If that cannot be determined, an operator decides.
 again. Nothing is installed before the store has recorded that the node is out of service. If its
 program is monitored, the node has returned only once the program is healthy.
 
-An abandoned upgrade ends even if the program is unhealthy or the node cannot be undrained. Then the
-node stays drained and reports so. It is undrained once its program is healthy. A failed undrain is
-repeated after growing pauses, and immediately after a restart of the agent.
+An upgrade that was given up ("abandoned") ends even if the program is unhealthy or the node cannot
+be undrained. Then the node stays drained and reports so. It is undrained once its program is
+healthy. A failed undrain is repeated after growing pauses, and immediately after a restart of the
+agent.
 
 A task, such as a restart, takes the place of `install` and `restart`. The node keeps its version.
 
@@ -101,7 +102,11 @@ class NodeUpgrade:
         return self._continue(now, progress, abandoned=abandoned)
 
     def _retry(self, progress: TurnProgress, turn: Turn) -> list[Effect]:
-        """Repeat a failed step, or return to an earlier one if the version is missing."""
+        """Run the failed step of this node's upgrade again.
+
+        If the step failed because the right release is not installed, the node goes back far enough
+        to repeat the installation.
+        """
         step = progress.step
         if step is TurnStep.VERIFY and not self._is_installed(progress):
             step = TurnStep.INSTALL
@@ -111,7 +116,11 @@ class NodeUpgrade:
         return self._save(self._with_initial_state(retried))
 
     def _with_initial_state(self, progress: TurnProgress) -> TurnProgress:
-        """Return the progress with its step running, or waiting if an operator must do it."""
+        """Return the progress of a node upgrade with its step marked as running or as waiting.
+
+        A step waits if an operator must do it, because the node has no command to install or
+        restart.
+        """
         config = self.membership.config
         if progress.step is TurnStep.INSTALL:
             waits = not config.installs and not self._is_installed(progress)
@@ -122,13 +131,19 @@ class NodeUpgrade:
         return replace(progress, state=TurnState.WAITING if waits else TurnState.RUNNING)
 
     def _is_done(self, progress: TurnProgress) -> bool:
-        """True if an operator has done a manual step: installed the version, or restarted."""
+        """True if an operator has done the step of this node's upgrade that needs manual work.
+
+        That means that the new version is installed or, for a task, that the node was restarted.
+        """
         if progress.task:
             return self._started_here != _attempt_key(progress)
         return self._is_installed(progress)
 
     def _must_restore(self, progress: TurnProgress) -> bool:
-        """True if this node's upgrade is rolled back, and may have installed something (R40)."""
+        """True if this node's upgrade was given up, and it must now reinstall its previous release.
+
+        The master must have ordered a rollback, and an installation must have begun or ended (R40).
+        """
         turn, installed = self._turn, self.membership.config.installed
         if turn is None or turn.id != progress.turn or not (turn.abandoned and turn.restores):
             return False
@@ -138,7 +153,7 @@ class NodeUpgrade:
         return progress.partly_installed or not installed.is_same_build(progress.before)
 
     def _restore(self, progress: TurnProgress) -> list[Effect]:
-        """Begin to install what the node had before its upgrade."""
+        """Begin to roll this node back, by installing the release from before its upgrade."""
         if progress.step is TurnStep.RETURN:
             self.membership.registration.withdraw_admission()  # mutant: R40 late
         restoring = replace(
@@ -155,7 +170,11 @@ class NodeUpgrade:
         return self._go_back(restoring)
 
     def _must_undo(self, progress: TurnProgress) -> bool:
-        """True if a new release may be installed that never took over from the running one."""
+        """True if this node, when its upgrade is given up, must reinstall the previous release.
+
+        That applies where a new release starts beside the running one. If it never took over, it
+        may still be on the disk, and would run at the next start.
+        """
         record = self.membership.persisted_state.record
         if not self.membership.config.takes_over or progress.task or self.running is not None:
             return False
@@ -169,7 +188,7 @@ class NodeUpgrade:
         )
 
     def _undo(self, progress: TurnProgress) -> list[Effect]:
-        """Begin to reinstall the release that kept serving, because its successor was given up."""
+        """Begin to reinstall the release that still runs, because the upgrade was given up."""
         undoing = replace(
             progress,
             version=progress.before,
@@ -235,7 +254,11 @@ class NodeUpgrade:
         return [Emit(EventName.TURN, turn.task or change, sentence), *self._save(progress)]
 
     def _has_passed(self, turn: Turn) -> bool:
-        """True if the node has got a newer version than the one that it was ordered to install."""
+        """True if the installed version is already newer than the one that `turn` orders.
+
+        `turn` is the master's order to upgrade this node. The result is false for rollbacks and
+        tasks.
+        """
         view = self.membership.view
         rollout = view.record.rollout if view is not None and view.record is not None else None
         if rollout is None or turn.task or turn.restores:
@@ -249,8 +272,10 @@ class NodeUpgrade:
     def _version_before(self, last: TurnProgress | None, *, task: bool) -> Version:
         """Return the version to install if the node's next upgrade is rolled back.
 
-        That is never a partly installed version. A task keeps the earlier answer, so that the last
-        upgrade can still be rolled back after it.
+        `last` is the progress of the node's previous upgrade. The result is normally the installed
+        version. If the last installation was not completed, it is the version from before that one,
+        provided that the cluster can still use it. For a `task`, such as a restart, it is the
+        version from before the last upgrade, so that this upgrade can still be rolled back.
         """
         installed, record = self.membership.config.installed, self.membership.persisted_state.record
         is_upgraded = last is not None and not last.is_restoring and not last.partly_installed
@@ -263,7 +288,7 @@ class NodeUpgrade:
 
     @property
     def _waits_for_software(self) -> bool:
-        """True while the node is on standby below the acting version, so it is down already."""
+        """True while the node cannot serve, because its release is below the acting version."""
         membership = self.membership
         record = membership.view.record if membership.view is not None else None
         acting = record.acting if record is not None else None
@@ -323,14 +348,20 @@ class NodeUpgrade:
         return [RunTurnStep(self.running)]
 
     def _waits_to_take_over(self, progress: TurnProgress) -> bool:
-        """True if this restart step hands the clients to a new process once that is healthy."""
+        """True if the current step starts a new process of the program beside the running one.
+
+        Such a restart step waits until the new process is healthy, and then hands it the clients.
+        """
         restarts = progress.step is TurnStep.RESTART and progress.task in ("", TurnStep.RESTART)
         has_done_so = not progress.task and self._is_installed(progress)
         # mutant: R43 late
         return restarts and self.membership.config.takes_over and not has_done_so
 
     def _end_wait(self) -> list[Effect]:
-        """Interrupt a step that only waits, perhaps for days, and is no longer wanted."""
+        """Interrupt a step of this node's upgrade that is waiting, and is no longer wanted.
+
+        A drain step, for example, could otherwise wait for days.
+        """
         if self._ends_wait:
             return []
         self._ends_wait = True
@@ -363,13 +394,21 @@ class NodeUpgrade:
         return membership.set_away(now, False)
 
     def _cannot_return(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
-        """Fail the node's return to service, because its release is below the acting version."""
+        """End this node's upgrade unsuccessfully, because its release is below the acting version.
+
+        The node cannot serve with that release. The upgrade counts as failed, or if it was
+        `abandoned`, as ended with the node still drained.
+        """
         note = f"{self.membership.config.installed} is installed, older than the acting version"
         state = TurnState.DRAINED if abandoned else TurnState.FAILED
         return self._save(replace(progress, state=state, note=note))
 
     def _await_health(self, now: float, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
-        """Wait until the program is healthy before the node is undrained."""
+        """Continue this node's upgrade once its program is healthy, so that it gets work again.
+
+        The step fails if the program does not become healthy in time, or keeps exiting. If the
+        upgrade was `abandoned` and the program is unhealthy, it ends with the node still drained.
+        """
         health, wait_s = self.membership.health, self.prober.wait_s
         if health is None or wait_s is None or is_healthy(health):  # mutant: health back
             return self._next_step(progress, abandoned=False)

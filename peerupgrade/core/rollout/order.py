@@ -1,4 +1,4 @@
-"""Which members are upgraded next."""
+"""Chooses which members a rollout upgrades next."""
 
 from __future__ import annotations
 
@@ -69,7 +69,11 @@ def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) 
 
 
 def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
-    """Yield the waiting members that may be down together with `first`, if the limit allows."""
+    """Yield the members of `waiting` that a rollout may take down in one batch with `first`.
+
+    If the rollout goes zone by zone, they are those of the same zone. The sequence ends before a
+    member that must be upgraded alone. The caller applies the limit on members that are down.
+    """
     rollout = record.rollout
     zone = batch_zone(rollout, first)
     in_zone = (member for member in waiting if batch_zone(rollout, member) == zone)
@@ -77,7 +81,10 @@ def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) 
 
 
 def batch_zone(rollout: Rollout, member: Member) -> str:
-    """Return the zone that members must share to be down together; "" if zones do not matter."""
+    """Return the member's zone if the rollout goes zone by zone; otherwise "".
+
+    Members may be down together only if this value is the same for them.
+    """
     return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
@@ -99,18 +106,19 @@ def _goes_alone(record: ClusterRecord, member: Member) -> bool:
 def next_candidate(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> Member | None:
-    """Return the member that the rollout would take down next if its budget allowed it."""
+    """Return the member that a rollout would take down next, however many are down; or None."""
     return next(_candidates(snapshot, now_ms, unreachable), None)
 
 
 def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -> Iterator[Member]:
-    """Yield the members that can be taken down, regardless of the budget, in order.
+    """Yield the members that a rollout could take down next, ignoring how many are down already.
 
-    The master and members labelled last wait until all other node upgrades have ended.
+    They come in the order of their upgrades. The master and members with the label `upgrade=last`
+    wait until all other node upgrades have ended.
 
-    A member whose program does not recover comes first: it is down anyway, and the new version may
-    be what repairs it. While its health is only unclear, it is not upgraded. This does not apply to
-    rollbacks, nor to members below the acting version, which need the upgrade to operate at all.
+    A member whose program stays unhealthy comes first, because the new version may repair it. A
+    member whose health is still unclear is left out, unless it is being rolled back, or cannot
+    serve at all without the upgrade.
     """
     if not has_rollout(snapshot):
         return
@@ -147,7 +155,9 @@ def _most_urgent_first(
 ) -> Iterator[Member]:
     """Yield the pending members that may be upgraded or rolled back now.
 
-    A pause does not delay the rollback of an unhealthy member.
+    Members that are rolled back individually or are unhealthy come first. Without
+    `upgrades_allowed`, as during a pause, only those individual rollbacks are yielded, unless the
+    whole rollout is being rolled back and is not paused.
     """
     pending = pending_members(snapshot)
     if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:
@@ -166,7 +176,7 @@ def _most_urgent_first(
 def _is_first(member: Member) -> bool:
     """True if a member is upgraded first, because its program is unhealthy anyway.
 
-    The label `upgrade=last` overrides that.
+    A member with the label `upgrade=last` is never first.
     """
     return is_unhealthy(member) and not is_last(member)
 
@@ -174,8 +184,8 @@ def _is_first(member: Member) -> bool:
 def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool:
     """True if a member's health allows its upgrade.
 
-    Its program must be healthy, or have stayed unhealthy for a while. A member on standby below the
-    acting version always qualifies.
+    Its program must be healthy, or have been unhealthy for so long that waiting is pointless. A
+    member that cannot serve because its release is below the acting version may always be upgraded.
     """
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
     # mutant: health before

@@ -1,9 +1,9 @@
-"""Preparation of a rollout: members get the version ready while they serve.
+"""Preparation of a rollout: members get the release ready, as by a download, while they serve.
 
 Theory of operation: a rollout begins by letting its members prepare, a few at a time. No member is
 drained before all that can have prepared, so a version that one of them cannot get costs nobody a
-moment of service. A preparation needs no slot. Its order is part of the rollout until the member
-has prepared; a failed one stays there for an operator.
+moment of service. A member that prepares does not count as down. The master's order to prepare is
+part of the rollout until the member has prepared; a failed one stays there for an operator.
 
     give order -> (the member prepares) -> remove order
 
@@ -55,7 +55,10 @@ def has_prepared(rollout: Rollout, member: Member) -> bool:
 
 @once_for_each
 def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
-    """Return the members awaiting their upgrade whose prepare step, such as a download, is due."""
+    """Return the names of members that must still get the rollout's release ready.
+
+    They do so in a prepare step, such as a download, before their upgrade begins.
+    """
     unprepared = groups.names_where(snapshot, _must_prepare, groups.record_without_turns(snapshot))
     return unprepared and unprepared & pending_names(snapshot)
 
@@ -101,10 +104,11 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 def next_preparations(
     snapshot: RolloutSnapshot, now_ms: int, unreachable: Collection[str]
 ) -> tuple[Turn, ...]:
-    """Return the orders for members that should now get the release ready, as by a download.
+    """Return all orders to get the release ready, as by a download, that should now be in force.
 
-    Failed preparations stay in the result and count towards the limit. So a version that nobody can
-    get is tried on a few members only.
+    These are the orders that are unfinished, and new ones up to the rollout's limit on simultaneous
+    preparations. Failed ones stay and count towards that limit, so a version that nobody can get is
+    tried on a few members only.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -121,7 +125,10 @@ def next_preparations(
 
 
 def retry_preparations(rollout: Rollout, turns: Collection[Turn], now_ms: int) -> Rollout:
-    """Return the rollout with a new attempt for each of these failed prepare steps."""
+    """Return the rollout with a new attempt for each of the failed orders in `turns`.
+
+    They are orders for members to get the release ready, for example by downloading it.
+    """
     preparing = tuple(
         replace(turn, attempt=turn.attempt + 1, at_ms=now_ms) if turn in turns else turn
         for turn in rollout.preparing

@@ -121,7 +121,10 @@ def _part(
 
 
 def _failure(rollout: Rollout, member: Member) -> TurnProgress | None:
-    """Return the failed prepare step for which the rollout has skipped this member, if any."""
+    """Return the progress of a member's failed attempt to get the release ready; or None.
+
+    It is returned only if this rollout has skipped the member because of that failure.
+    """
     last = member.preparation
     if member.id not in rollout.failed or last is None or last.state is not TurnState.FAILED:
         return None
@@ -129,7 +132,7 @@ def _failure(rollout: Rollout, member: Member) -> TurnProgress | None:
 
 
 def _preparation(rollout: Rollout, member: Member) -> TurnProgress | None:
-    """Return the progress of the member's prepare step, such as a download, if it has begun."""
+    """Return how far a member is in getting the release ready; None if it has not begun."""
     turn = rollout.preparation_of(member.id)
     if turn is None:
         return member.preparation if member.prepares and has_prepared(rollout, member) else None

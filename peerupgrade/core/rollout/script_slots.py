@@ -1,9 +1,9 @@
-"""Slots for operators and their scripts, which share the budget with rollouts (R29).
+"""Permissions for operators' scripts to take a member down, within a limit shared with rollouts.
 
-A slot is the permission to take one member down. The store counts slots and unconfirmed members
-atomically. But it does not know which members gossip cannot reach, and a program's health can
-change at any time anyway. So such members are counted here, as the master does for a rollout, and
-the store gets the budget that they leave.
+Such a permission is a slot, and the limit on members that are down is the budget (R29). In one
+atomic step, the store counts the slots and the members that have not confirmed the acting version.
+But it does not know which members are unreachable, and a program's health can change at any time
+anyway. So those members are counted here, and subtracted from the budget that is sent to the store.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ def with_budget_left(
 ) -> TakeSlot:
     """Return a script's request to take a node down, with its limit on down members reduced.
 
-    Only members that the store does not count itself are subtracted, such as unreachable or
-    unhealthy ones.
+    The store enforces the limit, but does not count unreachable or unhealthy members as down. So
+    their number is subtracted here.
 
     Raises:
-        RefusedError: These members have used up the budget.
+        RefusedError: Counting these members, the limit is reached already.
     """
     record, member = snapshot.record, snapshot.members.get(request.id)
     if record is None or member is None or request.id in snapshot.slots:

@@ -1,4 +1,4 @@
-"""Stages of a rollout: it waits whenever enough members have been upgraded."""
+"""Stages of a rollout: set numbers of upgraded members, after each of which it waits."""
 
 from __future__ import annotations
 
@@ -11,13 +11,19 @@ from peerupgrade.core.rollout.members import last_joined_ms, pending_names, upgr
 
 
 def current_stage(rollout: Rollout) -> RolloutStage | None:
-    """Return the stage that the rollout is in; None if it has no stages or all are over."""
+    """Return the stage that the rollout is in; None if it has no stages or all are over.
+
+    A stage is a number or percentage of members after which the rollout waits.
+    """
     stages = parse_stages(rollout.strategy.stages)
     return stages[rollout.stages_done] if rollout.stages_done < len(stages) else None
 
 
 def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members the rollout may upgrade in its current stage."""
+    """Return how many more members the rollout may upgrade in its current stage.
+
+    A stage is a number or percentage of members after which the rollout waits.
+    """
     stage, members = current_stage(rollout), len(snapshot.members)
     if stage is None:
         return members
@@ -27,7 +33,8 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
     """Return the rollout's current stage if all its node upgrades are done; otherwise None.
 
-    The result is also None if no member is left for a later stage.
+    A stage is a number or percentage of members after which the rollout waits. The result is also
+    None if no member is left for a later stage.
     """
     if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
@@ -37,7 +44,8 @@ def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None
 def stage_ends_at_ms(snapshot: Snapshot) -> int:
     """Return when a rollout's next stage begins, by the store's clock; 0 if no time is set.
 
-    The time starts again when an upgraded node restarts.
+    A stage is a number or percentage of members that must run for a while before more are upgraded.
+    That wait starts again when an upgraded node restarts.
     """
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     stage = completed_stage(snapshot, rollout) if rollout is not None else None
@@ -48,7 +56,10 @@ def stage_ends_at_ms(snapshot: Snapshot) -> int:
 
 
 def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    """Return the rollout advanced to its first stage that needs more upgraded members."""
+    """Return the rollout with all stages marked as over that have enough upgraded members.
+
+    A stage is a number or percentage of members after which the rollout waits.
+    """
     have, members = len(upgraded_names(snapshot)), len(snapshot.members)
     stages = parse_stages(rollout.strategy.stages)
     done = rollout.stages_done

@@ -78,9 +78,9 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
 def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """True while a rollout must not end, because its release has not proved itself yet.
 
-    That is during the bake time, for which all nodes must run the release, and afterwards while any
-    program is not known to be healthy. Without a bake time, the rollout waits only for upgraded
-    nodes that must be healthy before the acting version may rise.
+    A rollout can have a bake time, for which all nodes must run the release. The result is then
+    true during that time, and afterwards while any program is not known to be healthy. Without a
+    bake time, it is true while an upgraded node is required to be healthy and is not known to be.
     """
     until_ms = bakes_until_ms(snapshot)
     if until_ms:

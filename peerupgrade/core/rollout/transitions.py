@@ -1,16 +1,17 @@
 """The master's next step in a rollout.
 
-Theory of operation: a rollout is part of the cluster record, so every node receives it like a
-raise. The master takes a slot for a member under its epoch, and then commits the member's turn. The
-member goes through the steps of its upgrade (`node_upgrade`) and reports its progress. Once it has
-confirmed that it operates again, the master returns the slot and ends the turn. Each of these steps
-is in the store before the next one begins, so the next master can continue at any point.
+Theory of operation: a rollout is part of the cluster record, so every node learns of it. The master
+takes a slot for a member, the store's permission to take it down. Then it writes the member's turn,
+the order to upgrade, into the record. The member goes through the steps of its upgrade
+(`node_upgrade`) and reports its progress. Once it has confirmed that it operates again, the master
+returns the slot and ends the turn. Each of these steps is in the store before the next one begins,
+so the next master can continue at any point.
 
     take slot -> give turn -> (the member is upgraded) -> return slot -> end turn
 
-What is due for several members at the same time is one step.
+If the same step is due for several members, one request does it for all of them.
 
-Before the first turn, the members prepare; see `preparation`.
+Before the first turn, the members get the release ready, as by a download; see `preparation`.
 
 How a rollout ends is in `ending`, and operator commands are in `commands`.
 """
@@ -77,8 +78,8 @@ def rollout_decision(
     Args:
         snapshot: The current state of the cluster.
         now_ms: The time on the store's clock.
-        acknowledged: The members whose slot the store has confirmed in this mastership, so that no
-            failover loses it.
+        acknowledged: The members that this master may take down, because the store has durably
+            granted it that permission.
         unreachable: The members that gossip suspects or counts as failed.
         failed: The members that gossip counts as failed.
     """
@@ -138,7 +139,10 @@ def rollout_decision(
 def _prepare(
     snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, unreachable: Collection[str]
 ) -> Decision | None:
-    """Return the decision to start more prepare steps, such as downloads, or handle a failure."""
+    """Return the master's next decision about members getting the release ready; or None.
+
+    It orders more members to run their prepare step, such as a download, or handles a failed one.
+    """
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, unreachable)
     for turn in failed_preparations(snapshot, rollout):
@@ -206,7 +210,11 @@ def _handle_failure(
 def _handle_failed_after_upgrade(
     snapshot: RolloutSnapshot, now_ms: int, failed: Collection[str]
 ) -> Decision | None:
-    """Handle an upgraded member that became unreachable, or has been unhealthy for a while."""
+    """Return the decision to roll back or pause, because an upgraded member has failed.
+
+    A member has failed if it has been unhealthy for a while, or is in `failed`, the members that
+    gossip has lost. The result is None if no new decision is needed.
+    """
     record = snapshot.record
     rollout = record.rollout
     on_probation = rollout.phase is RolloutPhase.PROBATION
@@ -279,7 +287,10 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
 
 
 def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
-    """Begin a rollout's next stage when it is due, or pause if an operator must approve it."""
+    """Return the decision to begin a rollout's next stage, or to pause for approval; or None.
+
+    A stage is a number or percentage of members after which the rollout waits.
+    """
     stage, record = completed_stage(snapshot, rollout), snapshot.record
     # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):
