@@ -147,7 +147,7 @@ class NodeError(PeerUpgradeError):
 
 
 class SuspendedError(PeerUpgradeError):
-    """When: the node may not operate now. State after: unchanged. What to do: retry."""
+    """When: the node may not serve now. State after: unchanged. What to do: retry."""
 
     exit_code = ExitCode.NOT_SETTLED
 

@@ -52,8 +52,8 @@ class Store(Protocol):
 
         Args:
             book: The name of the set: `told` or `told-url` for the notifications that were sent,
-                `raises` for the timings of the latest raises, or `commands` for the commands that
-                agents cannot run.
+                `raises` for the timings of the latest rises of the acting version, or `commands`
+                for the commands that agents cannot run.
 
         Raises:
             UnavailableError: The store does not answer.
@@ -94,7 +94,7 @@ class LockServer(Protocol):
         ...
 
     async def aclose(self) -> None:
-        """Close the connection."""
+        """Close the connection to the lock server."""
         ...
 
 
@@ -115,8 +115,8 @@ class Bus(Protocol):
         """Receive the cluster's broadcasts until cancelled, and reconnect when necessary.
 
         Args:
-            receive: The function to call with each message, and with `Subscribed` after each
-                subscription.
+            receive: The function to call with each message, and with a `Subscribed` message after
+                each new subscription, because broadcasts may have been missed before it.
             members: Whether to follow the changes of members instead of those of the cluster's own
                 state, such as its versions.
         """
@@ -172,7 +172,8 @@ class Transport(Protocol):
 
         Args:
             to: A `host:port` with an IP address.
-            packet: The packet. If it has more news than fit, the last ones are left out.
+            packet: The packet. If it carries more heartbeats of nodes than fit into a datagram, the
+                last ones are left out.
         """
         ...
 

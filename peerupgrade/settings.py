@@ -50,18 +50,20 @@ _Labels: TypeAlias = Annotated[Mapping[_Shown, _Shown], Meta(max_length=32, titl
 
 
 class _NoChanges(tuple[str, ...]):
-    """The default of the setting `changes`, which must differ from an explicitly empty list.
+    """The type of the empty default of the setting `changes`, to tell it from an empty list.
 
-    A new project begins with an empty list of changes.
+    That setting lists named changes that are used in place of version numbers. A new project gives
+    an empty list, which is not the same as not using the setting.
     """
 
     __slots__ = ()
 
 
 class _NoSeconds(float):
-    """The default of the setting `bake_s`, which must differ from an explicit 0.
+    """The type of the default 0 of the setting `bake_s`, to tell it from an explicit 0.
 
-    An ephemeral node replaces the default by a longer time, but keeps an explicit 0.
+    `bake_s` is how long all nodes must run a release before the acting version rises. A node in a
+    short-lived container replaces the default by a longer time, but keeps an explicit 0.
     """
 
 
@@ -442,8 +444,8 @@ class Settings:
     def _make_ephemeral(self) -> None:
         """Apply the defaults for a node in a short-lived container.
 
-        Such a node never returns under its name, so `on_stop=stay`, which keeps a stopped node a
-        member, is refused.
+        The setting `on_stop=stay` is refused. It keeps a stopped node a member, but such a node
+        never starts again under the same name.
         """
         if self.on_stop == "stay":
             raise ConfigError(
@@ -480,10 +482,11 @@ class Settings:
 
 
 class WorkerSettings(Settings):
-    """The settings of a worker process, which its server replaces soon after it has ended.
+    """The settings of a node in a worker process of a web server, such as gunicorn.
 
-    Such a node stays a member for a while after its stop, so that the acting version does not rise
-    before its replacement has joined (R52).
+    The server soon replaces a worker that has ended. So such a node stays a member for a while
+    after its stop, so that the acting version does not rise before its replacement has joined
+    (R52).
     """
 
     __slots__ = ()

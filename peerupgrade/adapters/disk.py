@@ -115,7 +115,7 @@ class NoDisk:
         return PersistedState()
 
     def save(self, state: PersistedState) -> None:
-        """Do nothing: the node itself remembers the state for as long as it matters."""
+        """Do nothing, because a node in a short-lived container never reads its state again."""
 
 
 class FileDisk:

@@ -137,8 +137,9 @@ class GossipLink:
         """Start receiving gossip packets. A second call only replaces `receive`.
 
         Args:
-            receive: The function to call with each packet and the `host:port` that it came from.
-                For a packet that came over TCP, nothing listens on that port.
+            receive: The function to call with each packet and the `host:port` that it came from. If
+                the packet came over TCP, that port is a temporary one and cannot be used for
+                replies.
         """
         has_started, self._receive = self._receive is not None, receive
         if has_started:
@@ -172,8 +173,8 @@ class GossipLink:
 
         Args:
             to: A `host:port` with an IP address, because a name would have to be resolved first.
-            packet: The packet. If it has more news than fit into a datagram, the last ones are left
-                out.
+            packet: The packet. If it carries more heartbeats of nodes than fit into a datagram, the
+                last ones are left out.
         """
         if self._is_closed:
             return
@@ -294,7 +295,7 @@ class GossipLink:
     async def _read_frame(self, stream: socket.socket) -> bytes:
         """Read one packet's bytes from a TCP connection, until the peer closes it.
 
-        The frame announces no length, so there is no length that could be wrong.
+        The end of the connection marks the end of the packet, so no length field has to be trusted.
         """
         frame = bytearray()
         try:

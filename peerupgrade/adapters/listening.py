@@ -62,7 +62,8 @@ class ListeningSockets:
     ) -> ListeningSockets:
         """Open listening sockets for a new release of the program.
 
-        They get no connections before `take_over`, except on TCP ports that `older` does not have.
+        Clients reach the new sockets only once `take_over` is called. The exception is a TCP port
+        on which the running release does not listen, which is reachable at once.
 
         Args:
             addresses: The addresses on which the program is to listen.
@@ -86,7 +87,8 @@ class ListeningSockets:
     def check(cls, addresses: Iterable[str], *, is_in_use: bool) -> None:
         """Check that a program could listen on these addresses now.
 
-        With `is_in_use`, this node's own program may be running, so a taken address is no error.
+        Pass `is_in_use` if this node's own program may be running. An address that is taken is then
+        not an error.
 
         Raises:
             ConfigError: An address cannot be used.
@@ -128,7 +130,10 @@ class ListeningSockets:
         )
 
     def probe(self, target: tuple[Any, ...]) -> socket.socket:
-        """Make a client socket for a health probe that reaches the new program before `take_over`.
+        """Make a client socket for a health check of a new release that gets no clients yet.
+
+        A connection from this socket reaches the new release, while all others still reach the old
+        one.
 
         Args:
             target: The address to connect to, as an item of the result of `getaddrinfo`.
@@ -151,7 +156,10 @@ class ListeningSockets:
 
     @contextmanager
     def connection(self, address: str) -> Iterator[None]:
-        """Hold an idle test connection to one of these sockets, even before `take_over`."""
+        """Keep an idle test connection to the listening socket at `address` open during a block.
+
+        The connection reaches this release's socket even while clients still go to the old release.
+        """
         target = self.target(address)
         family = socket.AF_UNIX
         if not isinstance(target, str):
@@ -173,7 +181,10 @@ class ListeningSockets:
         return await _are_accepted([self._sockets[address]], within_s)
 
     async def until_accepted(self, timeout_s: float) -> None:
-        """Wait until the replaced program has accepted the connections that were queued for it."""
+        """Wait up to `timeout_s` until the program has accepted all connections queued here.
+
+        This lets an old release serve the clients that connected just before it was replaced.
+        """
         await asyncio.sleep(_HANDSHAKE_S)
         await _are_accepted(list(self._sockets.values()), timeout_s)
 
@@ -191,7 +202,10 @@ def is_path(address: str) -> bool:
 
 
 def temporary_path(path: str) -> str:
-    """Return the path of a new release's Unix socket until it replaces the old release's."""
+    """Return the temporary path of a new release's Unix socket.
+
+    The socket is renamed to `path` when the new release replaces the old one.
+    """
     return f"{path}.next"
 
 
@@ -267,7 +281,11 @@ def _are_waiting(sockets: Iterable[socket.socket]) -> bool:
 
 
 def _lets_in(host: str, port: int) -> _Filter:
-    """Build a BPF filter that sends one client to the newer socket, and the rest to the older."""
+    """Build a kernel (BPF) filter that chooses between two listening sockets with one address.
+
+    The client at `host` and `port` reaches the new release's socket. All other clients still reach
+    the old release's.
+    """
     source = ip_address(host)
     is_v4 = source.version == 4
     version, source_end, ports = (0x45, 16, 20) if is_v4 else (0x60, 24, 40)

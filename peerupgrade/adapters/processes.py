@@ -14,8 +14,9 @@ def die_with_parent(
 ) -> Callable[[], None] | None:
     """Return a `preexec_fn` that makes the kernel end the child when its parent dies.
 
-    Code between fork and exec can deadlock on a lock that another thread held at the fork. This
-    function needs no lock: the C library is already loaded, and it only makes two system calls.
+    Code between fork and exec can deadlock on a lock that another thread held at the fork. The
+    returned function needs no lock: the C library is already loaded, and it only makes two system
+    calls.
 
     Args:
         parent: The process id of the parent.

@@ -1,8 +1,9 @@
 """Converts what peerupgrade 0.1.0 has stored to today's format.
 
-In a store of that first format, the cluster record has no version scheme. Nodes that still run that
-release would damage converted data, so the cluster gets a new generation (the id that tells it from
-other clusters of the same name). The scripts of all releases refuse nodes of another generation.
+A store in that first format is recognised by the lack of a version scheme in the cluster's state.
+Nodes that still run that release would damage converted data, so the cluster gets a new generation
+(the id that distinguishes clusters of the same name). The scripts of all releases refuse nodes of
+another generation.
 """
 
 from __future__ import annotations
@@ -53,6 +54,8 @@ _TURN_STATES = {"runs": "running", "waits": "waiting"}
 def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[dict[str, str]]:
     """Convert a cluster's stored state, members and migration progress from the format of 0.1.0.
 
+    Return three maps of strings in today's format: the state, the members, and the progress.
+
     Raises:
         DataError: A value cannot be read.
     """
@@ -73,8 +76,8 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
 def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
     """Add the list of once-per-upgrade functions that are due to a cluster state of 0.1.0.
 
-    That release did not store the list, so it is collected from what the members have registered
-    for the upgrade in progress.
+    peerupgrade 0.1.0 did not store the list, so it is collected from what the members have
+    registered for the upgrade in progress.
     """
     if record.data is None or record.floor is None:
         return record
@@ -98,7 +101,7 @@ def own_store(directory: Path) -> Path | None:
     """Return the data directory of the private server that a node of 0.1.0 had, or None.
 
     In that release, every node without a store ran a server of its own. The node keeps this server.
-    Its directory is renamed, to tell it from directories that are no longer used. `directory` is
+    The server's directory is renamed at the first start, to mark it as still in use. `directory` is
     the node's state directory.
     """
     old, kept = directory / _OWN_STORE, directory / _KEPT_STORE
@@ -172,7 +175,10 @@ def _collections(formats: Mapping[str, list[str]]) -> dict[str, Any]:
 
 
 def _phases(steps: list[str]) -> dict[str, Any]:
-    """Convert a list of hooks such as "before 2.0" to a mapping from each phase to its versions."""
+    """Group texts such as "before 2.0" into a dictionary from first word to list of versions.
+
+    Each text says when an application's once-per-upgrade function runs, and for which version.
+    """
     by_phase = dict[str, Any]()
     for hook in steps:
         phase, version = hook.split()

@@ -45,7 +45,10 @@ def _with_old_methods(old: str, new: type) -> type:
 
 
 def step_method(steps: object, name: str) -> Any:
-    """Return a method of a plug-in for upgrade steps, by its new or its old name, or None."""
+    """Return the method `name` of a plug-in for upgrade steps, or None if there is none.
+
+    The method is also found under the name that it had in older releases of peerupgrade.
+    """
     method = getattr(steps, name, None)
     if method is None and (old := _STEP_METHODS.get(name)):
         method = getattr(steps, old, None)

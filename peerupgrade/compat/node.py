@@ -62,7 +62,7 @@ def _awaited(old: str, new: str) -> Any:
 
 
 class _Internals(Protocol):
-    """The part of a node's internal interface that the deprecated methods use."""
+    """The part of a node's internal interface that the deprecated methods of `Node` use."""
 
     after_input: list[Callable[[], None]]
 
@@ -74,7 +74,7 @@ class _Internals(Protocol):
 
 
 class _OldMethods:
-    """Methods that only older releases of `Node` document."""
+    """The deprecated methods of `Node`, which remain for programs written for older releases."""
 
     _internals: _Internals
 
@@ -119,7 +119,7 @@ class _OldMethods:
         self._internals.feed(DetailsChanged(address=address))
 
     def tell(self, event: Any, detail: str) -> None:
-        """Add an event to the node's log and event stream."""
+        """Add an event to the node's log and event stream. This method is deprecated."""
         self._internals.publish(Emit(event, detail, f"{event} {detail}"))
 
     def watch(self, watcher: Callable[[], None]) -> None:
@@ -152,12 +152,15 @@ class _SavesProgress(Protocol):
 
 
 class OldStepContext:
-    """Methods that only older releases of `StepContext` document. The node calls them itself."""
+    """The deprecated methods of the object that an application's migration gets as argument.
+
+    They record the migration's start, success or failure, which the node now does itself.
+    """
 
     _progress: _SavesProgress
 
     async def begun(self) -> None:
-        """Record in the store that this once-per-upgrade function has started, for operators."""
+        """Record in the store, for operators, that a once-per-upgrade function has started."""
         await self._progress.save()
 
     async def finished(self) -> None:

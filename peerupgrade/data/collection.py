@@ -89,13 +89,14 @@ class Access:
 
     Attributes:
         call: Sends a request to the store. It fails before the node was started.
-        current_writer: Returns the membership under which the node may write now, and the version
-            that it operates at; None if it may not write. It fails before the node was started.
+        current_writer: Returns the identity that the node's writes must carry, and the version that
+            the node behaves as; None if it may not write. It fails before the node was started.
         latency: Records the latency of the requests.
         parse: Parses a version by the scheme of the cluster.
-        keeps_types: Tells whether all members can read the extended types of `data.types`.
+        keeps_types: Tells whether all members can read values that are stored with their types,
+            such as dates.
         catch_up: Waits briefly until the node can write again, and returns whether another attempt
-            makes sense. It gets the membership under which a write was refused (None if nothing was
+            makes sense. It gets the identity that the refused write carried (None if nothing was
             sent), and the store's reason.
         obstacle: Returns why the node may not write now, or "" if that is unknown.
     """
@@ -177,8 +178,8 @@ class Collection:
     async def get_many(self, keys: Iterable[str]) -> dict[str, Record]:
         """Return the records that exist for these keys, by key.
 
-        Keys that are stored in the same partition (a part of the data, on one server) are read
-        together.
+        The keys are read in one request, or in one for each part if the data is split across
+        servers.
 
         Raises:
             DataError: The format of a record is not registered.
@@ -233,15 +234,15 @@ class Collection:
             key: The key under which the record is stored.
             value: The new value.
             ttl_s: The lifetime of the record in seconds, or 0 for no limit.
-            expect: Write only if the record still has this stamp. With 0, write only if it does not
-                exist.
+            expect: Write only if the record still has this stamp, the number that a read or the
+                last write returned. With 0, write only if it does not exist.
             format: The format of `value`. The default is the newest one.
 
         Returns:
             The record's new stamp, a number that changes with every write.
 
         Raises:
-            StaleVersionError: The node does not operate, or has not followed a new acting version
+            StaleVersionError: The node may not serve, or has not followed a new acting version
                 within seconds; nothing was written.
             ConflictError: The record has another stamp; nothing was written.
             DataError: The value cannot be converted to the format of the version that the node
@@ -253,7 +254,15 @@ class Collection:
         return stamp
 
     async def delete(self, key: str, *, expect: int | None = None) -> None:
-        """Delete a record if it exists. `expect` and the errors are the same as in `put`."""
+        """Delete a record if it exists.
+
+        With `expect`, delete it only if it still has this stamp, a number that changes with every
+        write.
+
+        Raises:
+            StaleVersionError: The node may not serve, or has not followed a new acting version.
+            ConflictError: The record has another stamp.
+        """
         batch = self.batch()
         batch.delete(key, expect=expect)
         await batch.commit()
@@ -308,7 +317,11 @@ class Collection:
                 raise DataError(f"unexpected reply of the store: {reply!r}", hint="report this bug")
 
     async def _attempt(self, changes: Sequence[_Change]) -> tuple[Origin, Version, Reply]:
-        """Encode the changes in the format that is active now, and send them to the store once."""
+        """Encode the changes in the format that is active now, and send them to the store once.
+
+        Return the identity under which the node wrote, the version that it behaved as, and the
+        store's reply.
+        """
         if self._access.current_writer() is None:
             await self._access.catch_up(None, "")
         origin, operating = self._writer()
@@ -434,7 +447,13 @@ class WriteBatch:
         expect: int | None = None,
         format: str | None = None,  # noqa: A002 - the best name
     ) -> None:
-        """Add the write of a record to the batch. The arguments are those of `Collection.put`."""
+        """Add the write of a record to the batch. Nothing is sent before `commit`.
+
+        `ttl_s` is the record's lifetime in seconds, or 0 for no limit. With `expect`, the batch
+        fails unless the record still has this stamp, a number that changes with every write; 0
+        requires that the record does not exist. `format` is the format of `value`, by default the
+        newest one.
+        """
         _check_keys(key)
         try:
             ttl_ms = max(1, round(ttl_s * 1000)) if ttl_s else 0
@@ -444,22 +463,29 @@ class WriteBatch:
         self._changes.append(_Change(key, value, format, ttl_ms, expect))
 
     def delete(self, key: str, *, expect: int | None = None) -> None:
-        """Add the deletion of a record to the batch, with the arguments of `Collection.delete`."""
+        """Add the deletion of a record to the batch. Nothing is sent before `commit`.
+
+        With `expect`, the batch fails unless the record still has this stamp, a number that changes
+        with every write.
+        """
         _check_keys(key)
         self._changes.append(_Change(key, None, None, 0, expect, delete=True))
 
     async def commit(self) -> tuple[int, ...]:
         """Apply all changes of the batch atomically, in one round trip.
 
-        Each `expect` refers to the state before the batch.
+        After any of the errors below, nothing was written, and the batch keeps its changes.
+
+        Each change's `expect` condition is checked against the state before the batch.
 
         Returns:
             The new stamps of the records (numbers that change with every write), in the order of
             the changes; 0 for deleted ones.
 
         Raises:
-            StaleVersionError, ConflictError, DataError: These are raised as in `Collection.put`,
-                and nothing was written. The batch keeps its changes after an error.
+            StaleVersionError: The node may not serve, or has not followed a new acting version.
+            ConflictError: A record does not have the expected stamp.
+            DataError: A value cannot be converted or stored.
         """
         changes = tuple(self._changes)
         stamps = await self._collection.write(changes)

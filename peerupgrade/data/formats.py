@@ -177,7 +177,7 @@ class Formats:
         return tuple(self.convert(key, document, target) for key, document in documents)
 
     def is_reversible(self, newer: str, older: str) -> bool:
-        """Check whether every format from `newer` down to `older` has a downgrade."""
+        """Return True if values can be converted back from the format `newer` to `older`."""
         between = self._formats[self._index(older) + 1 : self._index(newer) + 1]
         return all(fmt.downgrade is not None for fmt in between)
 
@@ -194,7 +194,11 @@ class Formats:
         return "the downgrade returns a different value than the original"
 
     def find_unkept(self, newer: StoredDocument, older: str) -> set[str]:
-        """Return the fields whose changes are lost when a value is written in an older format."""
+        """Return the names of the fields of a document that the format `older` cannot preserve.
+
+        Each field of `newer` is given another value, and the document is converted to `older` and
+        back. The field is reported if that value is lost.
+        """
         newest = self._index(newer.format)
         value = self._decode(newer, newest)
         unkept = set()
@@ -229,8 +233,8 @@ class Formats:
     def _encode(self, value: Any, place: int) -> bytes:
         """Encode a value in the format at index `place` of the list of formats.
 
-        A format with its own `encode` or `decode` function is stored without extended types, so
-        that these functions get the same plain values as in earlier releases.
+        A format with its own `encode` or `decode` function is stored without the types of values
+        such as dates, so that these functions get the same plain values as in earlier releases.
         """
         fmt = self._formats[place]
         is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged

@@ -23,13 +23,19 @@ class LatencyMeter:
         self._recent.append(seconds)
 
     def take(self) -> ObservedLatency:
-        """Return the 95th percentile of the latencies since the last call, and the baseline."""
+        """Return the 95th percentile of the latencies since the last call, and its normal level.
+
+        The normal level is the one that was measured while no data was being converted.
+        """
         recent_s = _p95(self._recent)
         self._recent.clear()
         return ObservedLatency(recent_s, self._baseline_s)
 
     def set_baseline(self) -> None:
-        """Take the recent latencies as the normal level. Call this while no data is converted."""
+        """Take the recent latencies as the normal level, against which slowdowns are measured.
+
+        Call this while no data is being converted in the background.
+        """
         if len(self._recent) >= _SAMPLES_MIN:
             self._baseline_s = _p95(self._recent)
 

@@ -34,8 +34,8 @@ async def rehearse(
 ) -> Rehearsal:
     """Convert up to `sample` documents of a collection for `version`, without writing them.
 
-    `parts` has the counters of each part of the collection, by name. A collection without
-    partitions consists of one part.
+    Return the numbers of successes and failures, with sizes and timings. `parts` has the document
+    counts of each part into which the collection is split across servers; there may be only one.
 
     Raises:
         UnavailableError: The store does not answer.

@@ -73,7 +73,7 @@ def decode(payload: bytes) -> Any:
 
 
 def plain(value: Any) -> Any:
-    """Return a value as it would be read back without its types, with dates as strings, say."""
+    """Return a value as it is read back if types are not stored: a date becomes a string."""
     try:
         return decode(encode(value, keeps_types=False))
     except OverflowError:  # an integer of more than 64 bits, which was stored with its type
@@ -90,7 +90,10 @@ def is_same(value: Any, payload: bytes) -> bool:
 
 
 def encode_json(value: Any, *, keeps_types: bool) -> str:
-    """Encode a value as JSON. A value that JSON would alter is embedded as msgpack instead.
+    """Encode a value as JSON text.
+
+    With `keeps_types`, a value that JSON would alter, such as a date, is encoded as msgpack, and
+    that is embedded in the JSON. Otherwise such a value loses its type.
 
     Raises:
         TypeError, ValueError, OverflowError, msgspec.MsgspecError: JSON cannot represent the value.
@@ -106,7 +109,7 @@ def encode_json(value: Any, *, keeps_types: bool) -> str:
 
 
 def decode_json(text: str) -> Any:
-    """Decode JSON text, and unpack a value that `encode_json` has embedded as msgpack."""
+    """Decode JSON text. If it only wraps a msgpack value, which keeps types, return that value."""
     value = msgspec.json.decode(text)
     is_packed = isinstance(value, dict) and list(value) == [_PACKED]
     return decode(b64decode(value[_PACKED])) if is_packed else value

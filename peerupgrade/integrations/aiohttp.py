@@ -24,15 +24,16 @@ _POLL_S = 0.01
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
     """Run a node together with an aiohttp application, and keep each request at one version.
 
-    A request gets the status 503 while the node may not operate. WebSockets are not guarded: use
-    `node.guard()` for each of their messages. Handlers find the node as `request.app[NODE]`.
+    A request gets the status 503 while the node may not serve. WebSockets are not kept at one
+    version, so use `node.guard()` for each of their messages. Handlers find the node as
+    `request.app[NODE]`.
 
     Args:
-        app: An application that has not started. The middlewares that it already has run outside of
-            the guard.
+        app: An application that has not started. The middlewares that it already has run before the
+            request's version is fixed.
         node: A node that is not running. It starts before the application and stops after it.
-        unguarded: The paths of other requests that last long or must always work, without the
-            prefix of an outer application.
+        unguarded: The paths of requests to pass through untouched, because they last long or must
+            always work. Give them without the prefix of an outer application.
     """
     internals = internals_of(node)
     prefixes: list[str] = []  # known once the application runs
@@ -80,7 +81,11 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 async def _guarded(
     node: Node, name: str, request: web.Request, handler: Handler
 ) -> web.StreamResponse:
-    """Handle a request while the node is not operating normally: it may wait, or get a 503."""
+    """Handle a request at one version, on the slow path for a node in an unusual state.
+
+    If the node's lease has just expired, the request waits briefly for its renewal. If the node may
+    not serve, the response has the status 503.
+    """
     async with AsyncExitStack() as stack:
         try:
             await stack.enter_async_context(node.guard(name))

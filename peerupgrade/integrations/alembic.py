@@ -8,7 +8,7 @@ Theory of operation: a revision that belongs to an upgrade names its version and
     phase = "expand"  # adds what 2.0 needs; programs with 1.0 do not notice it
     phase = "contract"  # removes what only 1.0 needed
 
-Expansions and backfills are `before` migrations: they run before the acting version rises, while
+Expansions, and the backfills that fill the new columns, run before the acting version rises, while
 all programs still use the old columns. Contractions are the last migrations: they run after every
 member has confirmed the new version, when nothing uses the old columns any longer. Only then does
 the data version rise, which promises that no older data is left.
@@ -83,8 +83,8 @@ class Schema:
 
     The phase is `expand`, for additions that run before the acting version rises, or `contract`,
     for removals that run once no node uses the old schema. Create the `Schema` before the node
-    starts. `alembic upgrade head` prepares a new database, and leaves the contractions of an
-    existing one to the cluster: see `alembic_commands`.
+    starts. `alembic upgrade head` prepares a new database, but in an existing database it leaves
+    the removals to the cluster.
 
     Args:
         node: A node that has not started.
@@ -98,8 +98,8 @@ class Schema:
         latency: How long the application's own statements take; see `observe`.
 
     Raises:
-        ConfigError: A revision has a wrong label, an expansion follows a contraction, or the driver
-            is asynchronous.
+        ConfigError: A revision has a wrong label, an `expand` revision depends on a `contract`
+            revision, or the driver is asynchronous.
     """
 
     def __init__(
@@ -134,7 +134,11 @@ class Schema:
         node.on_acting(self._check_contractions)
 
     def _labelled(self) -> dict[tuple[str, str], list[str]]:
-        """Return the ids of the Alembic revisions for each release and phase, oldest first."""
+        """Return the ids of the Alembic revisions, oldest first, grouped by release and phase.
+
+        The phase is `expand` for a revision that adds to the schema, and `contract` for one that
+        removes from it.
+        """
         revisions: dict[tuple[str, str], list[str]] = {}
         for script in reversed(list(self._scripts.walk_revisions())):
             release, phase = label(script)
@@ -157,7 +161,11 @@ class Schema:
         return self._scripts.iterate_revisions(revisions, "base", inclusive=True)
 
     def _check_contractions(self, acting: str, _previous: str | None) -> None:
-        """Start a check for revisions that were run by hand and removed old columns too early."""
+        """Start a background check for old columns that were removed too early.
+
+        That happens if an operator runs an Alembic revision by hand before the acting version has
+        reached the revision's release. The result is reported to the node.
+        """
         self._checking = asyncio.create_task(self._report_early(acting))  # the node does not wait
 
     async def _report_early(self, acting: str) -> None:

@@ -6,9 +6,10 @@ others still have the earlier release. So the command then
 - leaves contractions (revisions that remove old columns) to the cluster. It marks them as applied,
   and as due in the table `peerupgrade_revisions`; `Schema` runs them later. Only a new database
   gets them at once.
-- changes nothing if the database has an expansion of a later release.
-- takes `head` for `heads`, because each contraction is a head of its own; so does `alembic stamp`.
-- waits while another container does the same (PostgreSQL).
+- changes nothing if a later release has already added to the database's schema.
+- reads the target `head` as `heads`, because each contraction ends a branch of its own. So does
+  `alembic stamp`.
+- waits while another container runs the command, if the database is PostgreSQL.
 
 `alembic downgrade` does not revert contractions that are only marked. `alembic check` and
 `alembic revision --autogenerate` ignore the tables of peerupgrade.
@@ -93,9 +94,10 @@ def setup(plugin: Plugin | None = None) -> None:
 
 @cache
 def _wrap_with_first_directory() -> None:
-    """Postpone the patch of Alembic until the first project directory is opened.
+    """Arrange for Alembic's migration runner to be patched once a project's scripts are opened.
 
-    Alembic loads its plugins before `MigrationContext` exists.
+    The patch cannot be applied at once, because Alembic loads its plugins before it has defined the
+    class to be patched, `MigrationContext`.
     """
     from alembic.script import ScriptDirectory
 
@@ -126,7 +128,10 @@ def _wrap_run_migrations() -> None:
 
 
 def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
-    """Patch the running Alembic command as far as its project needs, until `stack` is closed."""
+    """Adapt the running Alembic command to peerupgrade's revisions, until `stack` is closed.
+
+    Only the patches that the project needs are applied.
+    """
     scripts, is_ours = None, False
     # Whatever fails here must not stop a project. Alembic reports broken revisions by itself.
     with suppress(Exception):
@@ -163,8 +168,8 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
 def _may_migrate(context: MigrationContext) -> bool:
     """Return True if the running Alembic command may change the database's revision.
 
-    That is so for upgrade, downgrade and stamp, and for the commands of other tools. Runs of our
-    own `Schema` do not count.
+    That is so for upgrade, downgrade and stamp, and for the commands of other tools. The result is
+    False when the cluster itself runs revisions, through peerupgrade's class `Schema`.
     """
     if "destination_rev" in context.opts:
         return True
@@ -175,7 +180,8 @@ def _may_migrate(context: MigrationContext) -> bool:
 def _require_known_alembic() -> None:
     """Refuse an Alembic release whose private methods differ from those that we replace.
 
-    Such a release would remove old columns at once, while older programs still use them.
+    With such a release, our patch could not postpone revisions. Alembic would remove old columns at
+    once, while older programs still use them.
     """
     from alembic.util import CommandError
 
@@ -217,9 +223,10 @@ def _no_steps_if_ahead(
 ) -> list[RevisionStep]:
     """Let `alembic upgrade` do nothing, instead of failing, if a later release added to the schema.
 
-    Such additions do not disturb this release. The release before the first expansion has no
-    revision of ours, so this applies to all projects. The function reads the database only after
-    Alembic has refused a revision that it found there.
+    Alembic's own function, `usual`, fails if the database has a revision that the project does not
+    know. If the database shows that all such revisions have only added to the schema so far, they
+    are harmless, and this returns no steps. This handling applies to all projects, because the
+    older release may not have any revision that is marked for peerupgrade.
     """
     from alembic.util import CommandError
 
@@ -279,7 +286,8 @@ def _stamp_steps(
 def _protect_own_tables() -> None:
     """Keep `--autogenerate` from dropping peerupgrade's tables, which a project's models lack.
 
-    A comparator of a plugin would add a line to the output of every project.
+    The filter is registered with Alembic directly. Registering it as part of a plugin would add a
+    line to the output of every project.
     """
     from alembic import util
     from alembic.autogenerate import comparators
@@ -341,10 +349,11 @@ def label(script: Script) -> tuple[str, str]:
 
 
 def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..., None]:
-    """Wrap a revision's `upgrade` function so that it also records its phase in the database.
+    """Wrap an Alembic revision's `upgrade` function to note in the database that it has run.
 
-    Pass None for a revision that removes old columns and that the cluster is to run later. The
-    revision is then only recorded as due.
+    The note says whether the revision adds to the schema (`expand`) or removes from it
+    (`contract`). Pass None as `upgrade` to postpone a removal until no node needs the old schema.
+    The returned function then only notes that the revision is still due.
     """
     release, phase = label(script)
     if not phase:
@@ -371,10 +380,10 @@ def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..
 
 
 def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Callable[..., None]:
-    """Wrap a revision's `downgrade` function so that it also deletes the recorded phase.
+    """Wrap an Alembic revision's `downgrade` function to also delete our note about the revision.
 
-    A revision that removes old columns, but is recorded as still due, has never run, so its
-    `downgrade` is skipped.
+    `phase` is what that note in the database says. If it says `due`, the revision was postponed and
+    has never run, so its `downgrade` is skipped.
     """
 
     @wraps(downgrade)
@@ -387,9 +396,10 @@ def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Ca
 
 
 def _forget(script: Script) -> None:
-    """Delete a revision's row from the table `peerupgrade_revisions`.
+    """Delete our note of an Alembic revision's progress from the table `peerupgrade_revisions`.
 
-    The values are inline, because `--sql` prints no parameters.
+    The SQL contains its values as literals, because `alembic --sql` does not print bound
+    parameters.
     """
     from alembic import op
 
@@ -414,10 +424,10 @@ def _connection(context: MigrationContext) -> Connection | None:
 
 
 def _all_heads(scripts: ScriptDirectory, wanted: str) -> str:
-    """Translate the Alembic target `head` to `heads` if the project has contracting revisions.
+    """Replace the Alembic target `head` by `heads` if any revision removes old parts of the schema.
 
-    Each such revision, which removes what only an older release needed, is a head of its own. A
-    target such as `branch@head` is translated, too.
+    Each such revision ends a branch of its own, so `head` would be ambiguous. Likewise,
+    `branch@head` becomes `branch@heads`. Other targets are returned unchanged.
     """
     branch, at, name = wanted.rpartition("@")
     has_more = name == "head" and any(

@@ -56,7 +56,7 @@ def exclusive(connection: Connection) -> Iterator[None]:
 def _wait_until_next(connection: Connection, stack: ExitStack) -> None:
     """Wait on a second connection until the database's lock for Alembic commands is free.
 
-    No other command takes the lock until `stack` is closed.
+    The caller is then next in line: no other command takes the lock until `stack` is closed.
     """
     pool = connection.engine.pool.recreate()  # the application's pool may have only one connection
     stack.callback(pool.dispose)

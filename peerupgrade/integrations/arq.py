@@ -45,10 +45,10 @@ _Settings = TypeVar("_Settings", bound=type)
 
 
 class NodeJobs:
-    """Runs a node in each arq worker, guards each job, and labels jobs with the sender's version.
+    """Runs a node in each arq worker, and keeps each job at one version while it runs.
 
-    A job finds that version in its context, as `ctx["peerupgrade-version"]`. Outside of workers,
-    the application itself runs the node.
+    A job finds the version of its sender in its context, as `ctx["peerupgrade-version"]`. Outside
+    of workers, the application itself runs the node.
 
     Args:
         node: A node that is not running.
@@ -68,12 +68,13 @@ class NodeJobs:
     async def enqueue(
         self, redis: ArqRedis, function: str, *args: Any, **options: Any
     ) -> Job | None:
-        """Enqueue a job like `redis.enqueue_job`, labelled with the version this node behaves as.
+        """Enqueue a job in arq, labelled with the version that this node behaves as.
 
-        Only workers that were set up with `worker` accept the job.
+        The arguments are passed to `redis.enqueue_job`, and its result is returned. Only workers
+        that were set up with the decorator `worker` accept the job.
 
         Raises:
-            SuspendedError: The node may not operate now.
+            SuspendedError: The node may not serve now.
             StaleVersionError, UnavailableError: The backlog cannot record the job.
         """
         job_id = options["_job_id"] = options.get("_job_id") or uuid4().hex
@@ -92,7 +93,7 @@ class NodeJobs:
         return job
 
     def worker(self, settings: _Settings) -> _Settings:
-        """Decorator: make the workers of an arq settings class run the node and guard their jobs.
+        """Decorator: make an arq settings class run the node, and keep each job at one version.
 
         The class's own hooks, such as `on_startup`, are still called.
         """
@@ -114,7 +115,7 @@ class NodeJobs:
     def guarded(self, functions: Iterable[Any]) -> list[Any]:
         """Wrap job functions or cron jobs so that each run keeps one version from start to end.
 
-        Use this for those that a worker gets as arguments, instead of from its settings class.
+        Use this for functions that you pass to a worker directly, and not through a settings class.
         """
         jobs: list[Any] = [job if isinstance(job, CronJob) else func(job) for job in functions]
         return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
@@ -135,7 +136,7 @@ class NodeJobs:
         await self._node.stop()
 
     async def _forget_dropped(self, backlog: Backlog, redis: ArqRedis) -> None:
-        """Regularly remove the jobs from the backlog that arq has dropped without telling us.
+        """Regularly stop tracking jobs that arq has dropped, so that no upgrade waits for them.
 
         arq does not call `after_job_end` for jobs that have no tries left, were aborted, have
         expired or are unknown.
@@ -146,7 +147,7 @@ class NodeJobs:
                 await backlog.forget(functools.partial(_is_kept, redis))
 
     async def _wait(self, context: _Context) -> None:
-        """Wait until the node may serve, before arq starts the job's timeout."""
+        """Wait until the node may serve. This runs before arq begins to time the job."""
         try:
             await self._node.wait_operating(patient=True)
         except (SuspendedError, asyncio.CancelledError):
@@ -169,8 +170,8 @@ class NodeJobs:
     async def _end(self, context: _Context) -> None:
         """Record the end of a job, even if the worker stops in the meantime.
 
-        If this were interrupted, an upgrade would wait for the job until `ttl_s`, and arq would not
-        call `_stop`.
+        If this were interrupted, an upgrade would wait for the finished job until it counts as
+        lost, and arq would skip the shutdown hook that stops the node.
         """
         ending = asyncio.ensure_future(self._record_end(context))
         while not ending.done():

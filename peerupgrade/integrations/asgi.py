@@ -30,18 +30,17 @@ _RETRY_S = 5.0
 class NodeMiddleware:
     """Runs a node together with an ASGI application, and keeps each request at one version.
 
-    A request gets the status 503 while the node may not operate. WebSockets are not guarded: use
-    `node.guard()` for each of their messages. The node is also in the scope of each request, under
-    the key `peerupgrade`.
+    A request gets the status 503 while the node may not serve. WebSockets are not kept at one
+    version, so use `node.guard()` for each of their messages. The node is also in the scope of each
+    request, under the key `peerupgrade`.
 
     Args:
         app: The ASGI application to wrap.
         node: A node that is not running; it starts before the application and stops after it. If
             the server sends no lifespan events, it starts with the first request.
-        unguarded: The paths of requests that are not guarded, because they last long, such as
-            streams of events, or because they must always work, such as health checks. They are
-            those of the application's routes, without the prefix of a proxy or an outer
-            application.
+        unguarded: The paths of requests to pass through untouched, because they last long, such as
+            streams of events, or because they must always work, such as health checks. Give them as
+            in the application's routes, without the prefix of a proxy or an outer application.
     """
 
     def __init__(self, app: Application, node: Node, *, unguarded: Container[str] = ()) -> None:
@@ -85,7 +84,8 @@ class NodeMiddleware:
     def _start(self) -> asyncio.Future[None] | None:
         """Start the node on the first request, for a server that sends no lifespan events.
 
-        Return a future that is done once the node operates, or None if the program runs the node.
+        Return a future that is done once the node may serve, or None if the program has started the
+        node itself.
         """
         loop = asyncio.get_running_loop()
         if self._starting is not None and self._starting.get_loop() is loop:
@@ -121,7 +121,11 @@ class NodeMiddleware:
             await self._node.stop()
 
     async def _guarded(self, name: str, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle a request while the node is not operating normally: it may wait, or get a 503."""
+        """Handle a request at one version, on the slow path for a node in an unusual state.
+
+        If the node's lease has just expired, the request waits briefly for its renewal. If the node
+        may not serve, the response has the status 503.
+        """
         async with AsyncExitStack() as stack:
             try:
                 await stack.enter_async_context(self._node.guard(name))

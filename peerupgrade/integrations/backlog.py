@@ -1,11 +1,11 @@
 """Tracks queued jobs and messages, so that an upgrade can wait for those of older versions.
 
-Theory of operation: a job is written for the version that its sender operates at, and may wait in a
+Theory of operation: a job is written for the version that its sender behaves as, and may wait in a
 queue while the cluster is upgraded. So each one is recorded in a collection, with that version. The
-store refuses a record of a sender that has missed a rise of the acting version. Once every member
-has confirmed a new version, no job of an older one can appear any more, and a migration waits for
-the remaining ones. The data version, which promises that no older data is left, rises after that
-migration, and only then is a release admitted that does not support the older version.
+store refuses to record a job for a sender that has missed a rise of the acting version. Once every
+member has confirmed a new version, no job of an older one can appear any more, and a migration
+waits for the remaining ones. The data version, which promises that no older data is left, rises
+after that migration, and only then is a release admitted that does not support the older version.
 
 A job that is sent again, such as a retry, keeps its version and its record. A record expires, so
 that a lost job does not hold the upgrade for ever. Only its queue can tell a lost job from a late
@@ -42,9 +42,10 @@ class Backlog:
     Args:
         node: A node that has not started.
         name: The name of the collection in which the jobs are recorded.
-        ttl_s: Seconds after which a job is taken for lost, counted from when it was due or has
-            failed. A job that is still in a watched queue is never lost. With 0 there is no limit,
-            and the upgrade waits for a lost job until `give_up` is called.
+        ttl_s: Seconds after which a job counts as lost, so that upgrades stop waiting for it. The
+            time is counted from when the job is due, or has failed. A job that is still in a queue
+            given to `watch` never counts as lost. With 0 there is no limit, and the upgrade waits
+            for a lost job until `give_up` is called.
     """
 
     def __init__(self, node: Node, name: str = "jobs", *, ttl_s: float = _DAY_S) -> None:
@@ -66,14 +67,17 @@ class Backlog:
         self._node.migration(version, name=f"drain-{self._name}")(self._drain)
 
     def watch(self, read_queues: Callable[[], QueuedJobs]) -> None:
-        """Also wait for the jobs that `read_queues` finds in their queues, however old they are."""
+        """Make upgrades also wait for older jobs that are still in a queue, however long it takes.
+
+        `read_queues` yields the name of the queue and the headers of each waiting job.
+        """
         self._queues.append(read_queues)
 
     async def give_up(self, *, before: str) -> int:
         """Stop waiting for all jobs and schedules older than `before`, and return their number.
 
-        This deletes their records, so call it only when you know that they are lost. Jobs in a
-        watched queue still count.
+        The backlog forgets them, so call this only when you know that they are lost. An upgrade
+        still waits for jobs that are in a queue given to `watch`.
         """
         keys = await self._older(before)
         for key in keys:
@@ -84,12 +88,12 @@ class Backlog:
         """Record a job that is about to be sent, and return headers to send with it.
 
         Args:
-            version: The version of the guarded operation that creates the job.
+            version: The version that the sender behaves as, which `node.guard()` yields.
             due_in_s: Seconds until the job may begin.
             job: The name of the job in its queue, by which a dropped job can be recognised.
 
         Raises:
-            StaleVersionError: The node was suspended.
+            StaleVersionError: The node has had to stop serving.
             UnavailableError: The store does not answer.
         """
         key = f"{uuid4().hex}:{job}" if job else uuid4().hex
@@ -100,7 +104,9 @@ class Backlog:
     async def add_schedule(self, task: str, version: str) -> None:
         """Record a repeating schedule, whose jobs will have arguments in the format of `version`.
 
-        This raises the same errors as `add`.
+        Raises:
+            StaleVersionError: The node may not serve now.
+            UnavailableError: The store does not answer.
         """
         await _repeat(lambda: self._jobs.put(_schedule_key(task, version), version))
 
@@ -108,13 +114,16 @@ class Backlog:
         return self._ttl_s and self._ttl_s + max(0.0, due_in_s)
 
     async def remove(self, headers: Mapping[str, str]) -> None:
-        """Record that a job with these headers is done, or could not be sent."""
+        """Stop tracking the job with these headers, because it is done or could not be sent."""
         if KEY in headers:
             with suppress(StaleVersionError, UnavailableError):  # then `ttl_s` ends the record
                 await _repeat(lambda: self._jobs.delete(headers[KEY]))
 
     async def fail(self, headers: Mapping[str, str], *, due_in_s: float = 0.0) -> None:
-        """Record that a job has failed, and may be delivered again after `due_in_s` or later."""
+        """Record that a job has failed, and may be delivered again after `due_in_s` or later.
+
+        Upgrades keep waiting for the job, and the time after which it counts as lost starts again.
+        """
         if KEY in headers:
             put, key, version = self._jobs.put, headers[KEY], headers[VERSION]
             ttl_s = self._lasts_s(due_in_s)
@@ -135,7 +144,7 @@ class Backlog:
     async def forget_schedules(
         self, read_schedules: Callable[[], AsyncIterator[tuple[str, str]]]
     ) -> None:
-        """While an upgrade waits for older jobs, stop tracking schedules that were deleted.
+        """While an upgrade waits for older jobs, stop tracking repeating jobs that were deleted.
 
         Args:
             read_schedules: Yields the task and the version of every repeated schedule.
@@ -145,7 +154,7 @@ class Backlog:
                 await self.remove({KEY: key})
 
     async def _awaited(self) -> list[str]:
-        """Return the keys of the older jobs and schedules that the upgrade is waiting for now."""
+        """Return the keys of the unfinished older jobs and schedules that now delay an upgrade."""
         record = self._node.status().record
         if record is None or not record.is_settled or record.data == record.acting:
             return []  # a job that was just recorded may not have been sent yet
@@ -155,7 +164,7 @@ class Backlog:
         """Wait until no job of an older version is left.
 
         Raises:
-            DataError: A schedule would send such jobs for ever.
+            DataError: A repeating schedule would keep sending jobs of an older version.
         """
         total = 0
         while True:
@@ -171,7 +180,10 @@ class Backlog:
             await asyncio.sleep(_COUNT_S)
 
     async def _count_recorded(self, version: str) -> tuple[int, str]:
-        """Return how many tracked jobs are older than `version`, and a note for operators."""
+        """Count the unfinished jobs that were recorded as sent by a version older than `version`.
+
+        Return the count, and a note that tells operators what happens if those jobs are lost.
+        """
         keys = await self._older(version)
         if schedules := sorted(key for key in keys if key.startswith(_SCHEDULE)):
             others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
@@ -186,7 +198,10 @@ class Backlog:
         return len(keys), f"{lost}, {unless}"
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
-        """Return the number of older jobs in the watched queues, and a note for operators."""
+        """Count the jobs in the watched queues that were sent by a version older than `version`.
+
+        Return the count, and a note that tells operators in which queues those jobs wait.
+        """
         is_older, per_queue = self._is_older_than(version), Counter[str]()
         for read_queues in self._queues:
             async for queue, headers in read_queues():
@@ -226,13 +241,14 @@ async def _repeat(write: Callable[[], Awaitable[object]]) -> None:
 async def headers_of_new_job(
     node: Node, backlog: Backlog | None, *, due_in_s: float = 0.0
 ) -> dict[str, str]:
-    """Record a new job in the backlog, if there is one, and return the headers to send with it.
+    """Return the headers to send with a new job, and track the job in `backlog` if one is given.
 
-    The headers name the node's current version. The job may begin after `due_in_s`.
+    The headers name the node's current version. The job may begin after `due_in_s` seconds.
+    Upgrades wait for tracked jobs of older versions.
 
     Raises:
-        SuspendedError: The node may not operate now.
-        StaleVersionError, UnavailableError: These are raised as in `Backlog.add`.
+        SuspendedError: The node may not serve now.
+        StaleVersionError, UnavailableError: The job could not be recorded in the store.
     """
     async with node.guard() as version:
         recorded = await backlog.add(version, due_in_s=due_in_s) if backlog is not None else {}
@@ -252,7 +268,7 @@ async def guard_job(
 
     Args:
         node: The worker's node.
-        backlog: The backlog in which the job is recorded, if any.
+        backlog: The tracker of unfinished jobs in which this job is recorded, if any.
         headers: The headers of the job, or of each job of a batch.
         name: The name of the job that operators see.
         is_done: Tells whether a job that ended with this error (None on success) will not be

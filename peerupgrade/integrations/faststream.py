@@ -29,10 +29,10 @@ _SUBSCRIBER = "handler_"  # the key under which the context has the subscriber o
 
 
 def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[..., BaseMiddleware]:
-    """Return a FastStream middleware that guards each message and labels it with a version.
+    """Return a FastStream middleware that handles each message at one version throughout.
 
-    A message is handled at one version from start to end. The version of its sender is in the
-    header `peerupgrade-version`.
+    The middleware also labels each outgoing message with its sender's version, in the header
+    `peerupgrade-version`.
 
     Args:
         node: A node that runs as long as the application. Start it in the `lifespan`.
@@ -49,9 +49,10 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
 
 
 def _subscribers_use(name: str) -> bool:
-    """Check that FastStream's subscribers still use a name, by searching their source code.
+    """Return True if the source code of FastStream's subscribers still contains `name`.
 
-    No object has the name before the subscribers run.
+    The integration relies on such undocumented names. The source is searched because no object has
+    them before the subscribers run.
     """
     try:
         source = getsource(resolve_name("faststream._internal.endpoint.subscriber.usecase"))
@@ -63,8 +64,8 @@ def _subscribers_use(name: str) -> bool:
 def watch_queues(broker: RedisBroker, backlog: Backlog) -> None:
     """Make upgrades also wait for older messages that are still in the broker's Redis queues.
 
-    The backlog then reads the subscribers' lists, and those of their streams that have a consumer
-    group.
+    The backlog, which tracks unfinished messages, then also reads the Redis lists that the broker
+    subscribes to, and the subscribed streams that have a consumer group.
 
     Raises:
         ConfigError: This release of FastStream has changed how subscribers describe their queues.

@@ -12,8 +12,9 @@ _PAGE = 500
 async def waiting_in_list(client: Any, key: str, *, grows_left: bool) -> AsyncIterator[bytes]:
     """Yield every message in a Redis list without removing it; some may be yielded twice.
 
-    The scan begins with the newest message. If it counted from the other end, each message that a
-    worker takes meanwhile would make it skip another one.
+    `grows_left` says whether new messages are pushed at the left end. The scan begins with the
+    newest message. If it counted from the other end, each message that a worker takes meanwhile
+    would make it skip another one.
     """
     for first in count(0, _PAGE):
         last = first + _PAGE - 1

@@ -3,9 +3,9 @@
 broker = RedisStreamBroker(url).with_middlewares(NodeMiddleware(node, Backlog(node)))
 
 Theory of operation: taskiq passes each message that it sends to `pre_send`, retries and jobs of a
-schedule included. Those have labels already, and keep them. It has no hooks for schedules, and a
-broker knows neither its scheduler nor the kickers that programs and retry middlewares create. So
-when a broker gets the middleware, and not before, hooks are added to `AsyncKicker`,
+schedule included. These two kinds already have a version label, and keep it. But taskiq calls no
+middleware when a schedule is created or deleted, and a broker has no reference to the objects that
+do so. So when a broker gets the middleware, and not before, hooks are added to `AsyncKicker`,
 `CreatedSchedule` and `TaskiqScheduler`. For any other broker they only call the original method.
 """
 
@@ -61,10 +61,10 @@ _Guard: TypeAlias = tuple[AsyncExitStack, dict[str, Any]]  # with the headers of
 
 
 class NodeMiddleware(TaskiqMiddleware):
-    """Runs a node in each taskiq worker, guards each job, and labels jobs with a version.
+    """Runs a node in each taskiq worker, and keeps each job at one version while it runs.
 
-    The sender's version is in the label `peerupgrade-version`. Outside of workers, the application
-    itself runs the node.
+    Each job carries its sender's version in the label `peerupgrade-version`. Outside of workers,
+    the application itself runs the node.
 
     Args:
         node: A node that is not running.
@@ -82,7 +82,10 @@ class NodeMiddleware(TaskiqMiddleware):
         self._forgetting: asyncio.Task[None] | None = None
 
     def set_broker(self, broker: AsyncBroker) -> None:
-        """Attach to a broker: let the backlog watch its queues, and forget jobs it fails to send.
+        """Attach to a taskiq broker, and make upgrades wait for the older jobs in its queues.
+
+        This needs a backlog, which tracks unfinished jobs. A job that the broker fails to send is
+        removed from the backlog.
 
         Raises:
             ConfigError: taskiq or taskiq-redis has changed something that the middleware uses.
@@ -123,7 +126,7 @@ class NodeMiddleware(TaskiqMiddleware):
             await self._node.stop()
 
     async def _forget_deleted(self, backlog: Backlog) -> None:
-        """Regularly remove the repeating schedules from the backlog that have been deleted."""
+        """Regularly stop tracking deleted schedules, so that no upgrade waits for their jobs."""
 
         async def read_schedules() -> AsyncIterator[tuple[str, str]]:
             for source in self.sources:
@@ -152,10 +155,10 @@ class NodeMiddleware(TaskiqMiddleware):
     async def scheduling(
         self, task: str, labels: dict[str, Any], at: datetime | None
     ) -> AsyncIterator[dict[str, str]]:
-        """Record a job in the backlog as it is being scheduled, and yield the labels to add to it.
+        """Track a job that is being scheduled, so that upgrades wait for it; yield its new labels.
 
-        `labels` are those that the job already has. `at` is the time at which it is due, or None
-        for a repeating schedule.
+        The caller must add the yielded labels to `labels`, which the job already has. `at` is the
+        time at which the job is due, or None for a repeating schedule.
         """
         if at is None:
             async with self._node.guard() as operating:  # or the scheduler could forget it too soon
@@ -172,12 +175,15 @@ class NodeMiddleware(TaskiqMiddleware):
             raise
 
     async def unschedule(self, labels: dict[str, str]) -> None:
-        """Remove a job from the backlog that is not scheduled after all."""
+        """Stop tracking the job with these labels, because it will not be run as scheduled.
+
+        An upgrade then no longer waits for the job.
+        """
         if self._backlog is not None:
             await self._backlog.remove(labels)
 
     async def _labels(self, labels: dict[str, Any], due_in_s: float) -> dict[str, str]:
-        """Record a job that is being sent in the backlog, and return the labels to add to it."""
+        """Track an outgoing job, so that upgrades wait for it; return the labels to add to it."""
         if VERSION not in labels:
             return await headers_of_new_job(self._node, self._backlog, due_in_s=due_in_s)
         if self._backlog is None:
@@ -191,7 +197,7 @@ class NodeMiddleware(TaskiqMiddleware):
         return {}
 
     async def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
-        """Begin the job's guarded operation, so that it keeps one version until it ends."""
+        """Mark the start of a job, so that it behaves as one version until it ends."""
         stack, headers = AsyncExitStack(), dict(message.labels)
         await stack.enter_async_context(
             guard_job(self._node, self._backlog, headers, name=f"job {message.task_name}")
@@ -200,9 +206,10 @@ class NodeMiddleware(TaskiqMiddleware):
         return message
 
     async def post_execute(self, message: TaskiqMessage, result: TaskiqResult[Any]) -> None:
-        """End the job's guard, and stop tracking the job in the backlog unless it was queued again.
+        """Note that a job has ended, so that an upgrade no longer waits for it.
 
-        The guard has kept the job at one version while it ran.
+        This ends the operation that kept the job at one version while it ran. A job that was queued
+        again is still tracked as open.
         """
         stack, headers = self._guards[asyncio.current_task()].pop()
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
@@ -216,7 +223,7 @@ def _due_in_s(at: datetime) -> float:
 
 
 def _has_redis_queues(broker: AsyncBroker) -> bool:
-    """Return True if the broker is one of taskiq-redis that keeps jobs in lists or streams.
+    """Return True if the broker is a taskiq-redis broker that keeps jobs in lists or streams.
 
     Classes are matched by name, because that package need not be installed.
     """

@@ -1,8 +1,9 @@
 """Checks that a framework still has the undocumented parts that an integration relies on.
 
-A cap on the version does not protect them: they may change in any release, and the framework is
-often installed without our extra. So each integration looks for them when it is set up, instead of
-failing in the middle of an upgrade. A newer release that has them all is accepted.
+Limiting the framework's version in our requirements is not enough. Such parts may change in any
+release, and users often install the framework independently of peerupgrade. So each integration
+looks for the parts when it is set up, instead of failing in the middle of an upgrade. A newer
+release that has them all is accepted.
 """
 
 from __future__ import annotations

@@ -42,11 +42,13 @@ def about(  # noqa: PLR0913 - each is one optional property of a declaration
         group: The heading under which the setting is listed.
         description: A noun phrase that describes the setting.
         default: What an empty default means.
-        empty: What an empty value means. Without this, an empty value counts as not given.
+        empty: What an empty value means. If no meaning is given here, an empty value counts as not
+            given.
         instead_of: The name of the setting to which this one is an alternative.
         secret: Whether to offer no command-line option, which every user of the machine could see.
         deprecated: What to give instead, if the setting is deprecated.
-        level: The protocol level from which all members respect it; see `core/model/levels.py`.
+        level: The first version of peerupgrade's own protocol in which nodes respect the setting;
+            see `core/model/levels.py`.
     """
     if empty:
         description += f" Empty: {empty}."
@@ -198,7 +200,8 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
 def expected(kind: Any) -> str:
     """Describe the allowed values of a declared type.
 
-    The title of a type is used as its noun, and an example in place of a pattern.
+    If the type's annotation has a title, the description uses that as the noun. An example is shown
+    in place of a regular expression.
     """
     from msgspec import inspect
 

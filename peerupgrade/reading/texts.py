@@ -109,7 +109,8 @@ def warn_once(text: str) -> None:
 def _from_pipe(path: str, where: str) -> bytes:
     """Read a pipe, such as a shell's `<(command)`, and cache the result for later reads.
 
-    Opening it must not block, because an agent reads its settings while it runs.
+    The pipe is opened without blocking, because a running agent may reload its settings, and must
+    not hang if nothing writes to the pipe.
     """
     if path not in _FROM_PIPES:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
@@ -203,8 +204,8 @@ def plain(value: str) -> str:
 def items(text: str) -> list[str]:
     """Split the text of a list setting at spaces and commas, or parse it as JSON.
 
-    A comma also separates the hosts of a URL, and may be part of the value behind KEY=. What is in
-    quotes stays together, with its quotes.
+    The text is not split at a comma between the hosts of one URL, or inside the value of a
+    KEY=VALUE pair. Quoted text is not split either, and keeps its quotes.
     """
     if _JSON.match(text):
         with suppress(ValueError, RecursionError):
@@ -232,9 +233,11 @@ def split_at_commas(word: str) -> list[str]:
 def _split_pairs(word: str) -> list[str]:
     """Split a word such as `a=1,b=2` into its KEY=VALUE pairs.
 
-    A value that is a pair itself, as in `dn=CN=a,OU=b`, keeps the pairs that follow it.
+    If a value itself contains `=`, the pairs after it belong to that value, so `dn=CN=a,OU=b` is
+    one pair.
 
-    The label `upgrade` is never part of such a value, because it decides the order of a rollout.
+    But `upgrade=...` always begins a new pair, because that label decides the order in which nodes
+    are upgraded.
     """
     first, *rest = _NEXT_PAIR.split(word)
     pairs = [first]

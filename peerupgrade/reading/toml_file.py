@@ -44,9 +44,9 @@ def read_toml(
         path: The file to read.
         known: The keys that are allowed at the top level.
         in_tables: The known keys that may also appear in a table.
-        harmless: The known keys that a table may use for its own purposes, such as a label named
-            `zone`. Unless the key also stands above the tables, it may be misplaced, so it gets a
-            warning.
+        harmless: The known keys that a table may also use with another meaning, such as a label
+            named `zone`. Such a key is accepted in a table, but with a warning that it may be
+            misplaced, unless the file also sets it at the top level.
 
     Raises:
         ConfigError: The file cannot be read, is not TOML, or has an unknown or a misplaced key.

@@ -119,12 +119,12 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
 def runs_as_member(
     node_id: str, supported: tuple[Version, Version], acting: Version | None, *, has_left: bool
 ) -> str | None:
-    """Check that a program may safely run before the store has confirmed its node (S31).
+    """Check that it is safe for a program to run before the store has readmitted its node (S31).
 
     Its node must still be a member, and the program must support the acting version.
 
     Args:
-        node_id: The unconfirmed node.
+        node_id: The node, which has restarted and has not been admitted again yet.
         supported: The lowest and the highest version that its program supports.
         acting: The cluster's acting version; None if the store cannot know this member.
         has_left: Whether the member had left before its restart.
@@ -143,7 +143,8 @@ def runs_as_member(
 def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> str | None:
     """Check that a program left running during its node's upgrade uses the acting version (S34).
 
-    `told` identifies the version that the program was last told to behave as.
+    `told` identifies the version that the program was last told to behave as. It must equal
+    `acting`.
     """
     if told == acting:
         return None
@@ -191,7 +192,8 @@ def no_older_document(data: Version | None, formats: Collection[Version]) -> str
 def converted_once(key: str, brought_through: Sequence[Version], format_: Version) -> str | None:
     """Check that a document was converted to each format only once, in ascending order (S11).
 
-    The last of these formats must be `format_`, the one that the document is marked with.
+    `brought_through` lists the formats that the document has had. The last of them must be
+    `format_`, the one that the document is marked with.
     """
     for before, after in pairwise(brought_through):
         if after <= before:
@@ -204,14 +206,21 @@ def converted_once(key: str, brought_through: Sequence[Version], format_: Versio
 
 
 def no_write_lost(key: str, found: int | None, written: int | None) -> str | None:
-    """Check that a document contains its newest write (S11). Writes are identified by numbers."""
+    """Check that a stored document has the value that was last written to it (S11).
+
+    `found` is the number of the write whose value it has, and `written` that of the newest write.
+    """
     if found != written:
         return f"S11: record {key} holds write {found}, the newest is {written}"
     return None
 
 
 def newest_is_read(key: str, found: int | None, possible: Collection[int | None]) -> str | None:
-    """Check that a read returned a document's newest write, or one made during the read (S28)."""
+    """Check that a read returned a document's newest write, or one made during the read (S28).
+
+    Writes are identified by numbers. `found` is the write that was read, and `possible` has the
+    acceptable ones.
+    """
     if found not in possible:
         return f"S28: record {key} was read with write {found}, the newest are {possible}"
     return None
@@ -220,8 +229,9 @@ def newest_is_read(key: str, found: int | None, possible: Collection[int | None]
 def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> str | None:
     """Check that a recovered store still knows where members have written shared data (S29).
 
-    The layout numbers the ways in which the data has been split across servers. The store's number
-    must not be lower than the one that a member has saved in `persisted`.
+    The cluster's state has a counter, `layout`, which grows whenever the data is split differently
+    across servers. The counter in the store's state, `record`, must not be lower than in
+    `persisted`, the state that a member has saved on its disk.
     """
     if persisted is None or persisted.generation != record.generation:
         return None
@@ -273,8 +283,8 @@ def epoch_given_once(
 ) -> str | None:
     """Check that no two masters get the same epoch, the number that orders the masters (S4).
 
-    `given` has the identifying token of the master for each cluster id (generation) and epoch so
-    far.
+    `given` maps each earlier pair of cluster id (`generation`) and epoch to the random token that
+    identifies the master that got it.
     """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
@@ -285,7 +295,9 @@ def revision_written_once(
 ) -> str | None:
     """Check that no two writes of the cluster's state have the same epoch and revision (S4).
 
-    The epoch numbers the masters, and the revision numbers the changes of the state.
+    The epoch is a number that grows with each new master, and the revision grows with each change
+    of the state. `written` has the cluster's id (`generation`) and both numbers of each earlier
+    write.
     """
     if (generation, epoch, revision) in written:
         return f"S4: epoch {epoch} and revision {revision} were written twice"
@@ -308,9 +320,10 @@ def node_never_falls_back(
 ) -> str | None:
     """Check that a node never falls back to an earlier acting version than it has used (S5).
 
-    This must hold even if the store has lost writes (S10). `highest` is the latest acting version
-    that the node has used, and `reached` is the one that it uses now. Both are given as an
-    `acting_order`, in which a requested downgrade counts as later.
+    That must hold even if the store has lost writes (S10). `highest` is the latest acting version
+    that the node has used, and `reached` is the one that it uses now. Both are pairs of the number
+    of downgrades so far and the version, so a downgrade that an operator has requested does not
+    count as falling back.
     """
     if highest is None or reached >= highest:
         return None
@@ -433,8 +446,9 @@ def hooks_have_run(
 ) -> str | None:
     """Check that the hooks (once-per-upgrade functions) of a version have succeeded (S17).
 
-    `announced` has the versions for which any member had hooks of the job's phase (before or after
-    the acting version rises) since this upgrade began.
+    `job` says which versions are concerned, and whether it is about the hooks before or after the
+    rise of the acting version. `announced` has the versions for which any member has registered
+    such hooks since this upgrade began.
     """
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
@@ -456,13 +470,13 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
 
 
 def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | None) -> str | None:
-    """Check that the acting version does not rise while a rollout must keep it down (S21).
+    """Check that the acting version does not rise while a node-by-node upgrade forbids it (S21).
 
-    That is during a rollback, a downgrade, a pause, a bake time (in which all nodes must first run
-    the release for a while) or a probation (in which new behaviour is tried out, and can be taken
-    back).
+    A rise is forbidden while the upgrade is paused, rolled back or a downgrade. It is also
+    forbidden while the new release is still on trial: during the bake time, for which all nodes
+    must first run it, and during the probation, in which its behaviour can still be taken back.
 
-    `before` is the cluster record before the change, and `after` is the acting version after it.
+    `before` is the cluster's state before the change, and `after` is the acting version after it.
     """
     rollout = before.rollout if before is not None else None
     if before is None or rollout is None or before.acting is None:
@@ -490,10 +504,12 @@ def has_previous_version(
     """Check that after a rollback a node serves with exactly the release it had before (S30).
 
     Args:
-        node_id: A node on which the rollout has begun to install its version.
-        had: What was installed then.
+        node_id: A node on which the upgrade that was rolled back had begun to install the new
+            release.
+        had: The version that the node had before that installation.
         member: The same node at the end of the rollback.
-        is_readable: Whether its software is complete.
+        is_readable: Whether the node's installed version can be read, which fails after half an
+            installation.
     """
     if not is_readable or not member.installed.is_same_build(had):
         actual = member.installed if is_readable else "something unreadable"
@@ -507,9 +523,9 @@ def has_previous_version(
 
 
 def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None:
-    """Check that a node has run a rollout's task, such as a restart, when the task ends (S32).
+    """Check that a node has run a task, such as a restart, that was ordered for all nodes (S32).
 
-    Nodes that were skipped are exempt.
+    This is checked when the task is reported as finished, for each node that was not skipped.
     """
     if has_run:
         return None
@@ -517,9 +533,10 @@ def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None
 
 
 def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
-    """Check that a downgrade takes no node down until all have confirmed the lower version (S33).
+    """Check that a downgrade reinstalls no node until all behave as the older version (S33).
 
-    `before` is the cluster record at the time when the node's upgrade was ordered.
+    `turn` is the order to install the older release on one node, and `before` is the cluster's
+    state when that order was given.
     """
     if before.downgraded_from is None:
         return None
@@ -542,10 +559,10 @@ def only_healthy_upgraded(
     """Check that a node is upgraded only while all upgraded nodes are healthy (S20).
 
     Args:
-        rollout: The rollout just after `turn` was given, perhaps together with others.
+        rollout: The state of the cluster's upgrade just after the order `turn` was given.
         turn: The order to upgrade one node.
         members: The members at that moment.
-        given: The ids of the rollout's turns that install its version.
+        given: The ids of all orders so far to install this upgrade's version on a node.
     """
     taken = members[turn.node]
     if _rolls_back(rollout, turn) or taken.membership is MembershipState.STANDBY:
@@ -567,7 +584,7 @@ def all_have_prepared(
     A node gets a release ready in its step `prepare`, for example by downloading it.
 
     Args:
-        rollout: The rollout just after `turn` was given, perhaps together with others.
+        rollout: The state of the cluster's upgrade just after the order `turn` was given.
         turn: The order to upgrade one node.
         members: The members at that moment.
         ready: The nodes that have prepared for this rollout.
@@ -595,10 +612,10 @@ def nothing_upgraded_while_frozen(
     A freeze is a period for which operators have forbidden upgrades.
 
     Args:
-        before: The record before a write by the master.
-        after: The record that was written.
+        before: The cluster's state before a write by the master.
+        after: The state that was written.
         members: The members at that moment.
-        now_ms: The time of the commit, by the store's clock.
+        now_ms: The time of the write, by the store's clock.
     """
     freeze = before.freeze_at(now_ms)
     if freeze is None or before.acting is None or before.downgraded_from is not None:
@@ -614,14 +631,19 @@ def nothing_upgraded_while_frozen(
 
 
 def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
-    """True if a node upgrade is a rollback, to which the rules for upgrades do not apply."""
+    """True if the order `turn` undoes an upgrade by reinstalling a node's previous release.
+
+    The checks for upgrades do not apply to such an order. An order that is part of a requested
+    downgrade does not count as undoing.
+    """
     return turn.restores and rollout.kind is not RolloutKind.DOWNGRADE
 
 
 def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | None:
-    """Check that the acting version rises only while all required programs are healthy (S23).
+    """Check that the acting version rises only while the members' programs are healthy (S23).
 
-    A program is required if its node reports that its health must be waited for (R33).
+    Only serving members count, and only those that have asked the cluster to wait for their
+    program's health (R33).
     """
     for member in members:
         required = member.health is not None and member.health.required
@@ -639,9 +661,10 @@ def rejected_release_is_gone(
 ) -> str | None:
     """Check that a node does not serve again with an abandoned release still installed (S35).
 
-    Its next start would run that release, `rejected`, which has never taken over. There are two
-    exceptions: the node cannot return to a version below the acting one, and an operator may give
-    up undoing the installation.
+    If an upgrade is given up after `rejected` was installed, the node must reinstall its previous
+    release. Otherwise its next start would run `rejected`. The check passes anyway if the previous
+    release is older than the acting version, or if the reinstallation was begun, because an
+    operator may cancel it.
     """
     if work.undo_began is not None or work.before < acting:
         return None
@@ -651,7 +674,8 @@ def rejected_release_is_gone(
 def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) -> str | None:
     """Check that the acting version does not rise while a serving node is being upgraded (S36).
 
-    `before` is the cluster's state before the acting version rose.
+    The last node may serve again while its checks still run, and a rollback must remain possible
+    until they pass. `before` is the cluster's state before the acting version rose.
     """
     for turn in before.rollout.turns if before.rollout is not None else ():
         member = members.get(turn.node)
@@ -661,7 +685,7 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
 
 
 def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) -> str | None:
-    """Check that a script may take a healthy node down only while few others are down (S37).
+    """Check that an operator's script takes a healthy node down only while few are down (S37).
 
     Fewer than `budget` other members may be out of service or unhealthy, for whatever reason.
     """
@@ -705,8 +729,8 @@ def step_ran_once(
 ) -> str | None:
     """Check that a completed step of a node's upgrade never runs again (S19).
 
-    `prepare` and `verify` may be repeated. `ended` has the id of the node's upgrade, the step and
-    the attempt of each completed step.
+    Only the steps `prepare` and `verify` may be repeated. `work` is the step that runs now. `ended`
+    lists the completed steps, each as (id of the node's upgrade, step, number of the attempt).
     """
     may_repeat = work.step in (TurnStep.PREPARE, TurnStep.VERIFY)
     if not may_repeat and (work.turn, work.step, work.attempt) in ended:

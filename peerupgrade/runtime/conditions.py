@@ -50,11 +50,12 @@ class NodeConditions:
         self._notice = WaitNotice(core, cluster)
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
-        """Wait until the cluster has admitted the node, or its program may serve without that.
+        """Wait until the cluster has admitted the node, or its program may serve anyway.
 
         Args:
-            timeout_s: The limit for the store's first response, and for the check that a restarted
-                store has lost no writes, if that check needs an operator. None means no limit.
+            timeout_s: How long to wait for the store's first response, or None for no limit. It
+                also limits the wait for a restarted store that admits nobody until an operator
+                acts.
             patient: Whether to keep waiting while the installed version is older than the acting
                 version.
 
@@ -79,9 +80,9 @@ class NodeConditions:
     async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait for the admission of an ephemeral node (one in a short-lived container).
 
-        Such a node prefers to stay available, so the wait ends early if the store is down or has
-        not been checked for lost writes since its restart, and the program then serves without the
-        store's confirmation.
+        Such a node prefers to stay available. So the wait also ends if the store is down, or if
+        after `timeout_s` a restarted store is still being checked for lost writes. The program then
+        serves without being admitted.
         """
         membership = self._core.membership
 
@@ -132,7 +133,7 @@ class NodeConditions:
         return self._core.membership.view is not None or self._may_serve()
 
     def log_trouble(self) -> None:
-        """Log why the program serves without its store, may not serve, or is still waiting.
+        """Log why the program is not serving, or why it is serving without a working store.
 
         The same reason is logged only once.
         """
@@ -180,7 +181,8 @@ class NodeConditions:
     def may_be_returning(self) -> bool:
         """True if the node's lease has just expired and the store may admit the node again.
 
-        A caller should then await `wait_returned`. Any thread can read this property.
+        A caller should then wait briefly for that admission, with `wait_returned`, before it gives
+        up. Any thread can read this property.
         """
         membership, now_s = self._core.membership, self._ports.clock.now_s()
         is_unnoticed = membership.registered and membership.lease.has_lapsed(now_s)
@@ -195,7 +197,7 @@ class NodeConditions:
         await finishes_within(returned, membership.lease.returns_until_s - now_s())
 
     def _is_below_acting(self) -> bool:
-        """True if the node is a member, but its release is too old to let it serve (R31)."""
+        """True if this member may not serve, because its release is below the acting version."""
         membership = self._core.membership
         is_standby = membership.state is NodeState.STANDBY
         return is_standby and membership.rule == Rule.INSTALLED_BELOW_ACTING
@@ -203,8 +205,9 @@ class NodeConditions:
     async def wait_writable(self, refused: Origin | None, reason: str) -> bool:
         """Wait briefly until the node can write shared data again; return whether to retry.
 
-        `refused` is the membership and acting version under which the store has refused a write,
-        and `reason` is the store's reason. `refused` is None if no write was sent yet.
+        `refused` is the node's identity and acting version as they were sent with a write that the
+        store has refused, and `reason` is the store's reason. `refused` is None if no write was
+        sent yet.
         """
         membership = self._core.membership
         if self.may_be_returning:

@@ -71,7 +71,7 @@ def cluster_directory(cluster: str) -> Path:
 
 
 def _embedded_directory(settings: Settings) -> Path:
-    """Return the data directory of the server that a node starts if no store is given."""
+    """Return the data directory of the Redis server that a node starts if it is given no store."""
     if settings.state_dir:
         return Path(settings.state_dir).absolute() / "store"
     own = own_store(state_directory(settings))
@@ -110,7 +110,7 @@ def _is_new_cluster(settings: Settings) -> bool:
 
 
 def hold_embedded_store(settings: Settings) -> int:
-    """Keep the server that the nodes of this machine share running, even without a node.
+    """Keep the local Redis server that this machine's nodes share running, even without a node.
 
     Return a file descriptor, which keeps the server running while it is open. Return -1 if the node
     uses another store.
@@ -126,7 +126,7 @@ def hold_embedded_store(settings: Settings) -> int:
 
 @asynccontextmanager
 async def _embedded_store(settings: Settings) -> AsyncIterator[str]:
-    """Start a server for a node without a store, and yield its URL."""
+    """Start a local Redis server for a node that was given no store, and yield the server's URL."""
     # A node that is given a store, as in every real deployment, never loads these modules.
     from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
     from peerupgrade.adapters.embedded.shared import shared_server
@@ -149,7 +149,7 @@ def _is_embedded_store_intact(settings: Settings) -> bool:
 
 
 def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]:
-    """Make a link to the store, followed by a link to each further lock server."""
+    """Make a connector for the store, then one for each other server that elects the master."""
     slot_key = Keys(settings.cluster).record
     lock_s = lock_timeout_s(settings.lock_ttl_s)
     locks = [(parse_store_url(url), lock_s) for url in settings.lock_servers]
@@ -167,7 +167,7 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
     Args:
         settings: The settings to check.
         held: The addresses on which a running agent of this node listens. They do not count as
-            taken, because its successor may take them over.
+            taken, because the agent that replaces the running one may take them over.
 
     Raises:
         ConfigError: A node could not start with these settings.
@@ -249,22 +249,23 @@ async def check_store(settings: Settings) -> None:
 async def open_ports(
     settings: Settings, read_store: Callable[[], str] | None = None
 ) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open a node's ports (store, lock servers, pub/sub, disk, gossip), and close them on exit.
+    """Open a node's connections (store, locks, pub/sub, disk, gossip), and close them on exit.
 
-    Without a store in the settings, all nodes of the cluster that this user runs on this machine
-    share a server, which ends after the last of them. A node with its own state directory has its
-    own server.
+    If the settings name no store, a local Redis server is started. This user's nodes of the cluster
+    on this machine share that server, and it ends after the last of them. A node with its own state
+    directory has its own server.
 
     Args:
         settings: The node's settings.
         read_store: A function that reads the store's URL again, in case its password has changed.
 
     Yields:
-        The ports, and the links to the lock servers that are behind them.
+        The opened connections, and a `RedisLink` for each server that takes part in electing the
+        master, beginning with the store.
 
     Raises:
         ConfigError: The state directory is in use, or no server can be started.
-        RefusedError: No store is given, but the cluster of the node has one.
+        RefusedError: No store is given, but the node's saved state shows that its cluster uses one.
         DataError: The persisted state cannot be read.
     """
     async with AsyncExitStack() as stack:

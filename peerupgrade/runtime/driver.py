@@ -66,7 +66,9 @@ log = logging.getLogger("peerupgrade")
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """The connections, disk and clock of one node. The store also acts as lock server 0.
+    """Everything through which one node reaches the outside: its connections, disk and clock.
+
+    The store is also the first of the servers whose lock elects the master.
 
     Attributes:
         is_new_cluster: Whether it is certain that no node has saved state for this cluster.
@@ -315,7 +317,8 @@ class Driver:
     def _collect(self, now_s: float, message: MemberMessage) -> None:
         """Queue a member's message, to handle all messages of one loop iteration as a single input.
 
-        While the acting version rises, the master receives several messages from each member.
+        This saves work while the acting version rises, when the master receives several messages
+        from each member.
         """
         if isinstance(message, MemberChanged) and message.member is not None:
             self._steps.member_changed(now_s, message.member)

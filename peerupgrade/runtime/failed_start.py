@@ -1,6 +1,7 @@
-"""Builds the errors of a failed start that depend on the state of the whole cluster.
+"""Builds the errors for a node that cannot start because of the state of its cluster.
 
-They include the diagnosis, because no node may be running that `peerupgrade why` could ask.
+Each error explains the cause itself. The command `peerupgrade why` would need a running node to
+ask, and perhaps there is none.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from peerupgrade.errors import RefusedError, UnavailableError
 def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> UnavailableError | None:
     """Return an error if a restarted store will admit no node until an operator acts, or None.
 
-    After a restart, the store admits nobody until the members have checked it for lost writes. Its
-    waiting period and the members' leases end by themselves, but a dead member without a lease
-    never checks in.
+    After a restart, the store admits nobody until every member has checked it for lost writes, or
+    that member's lease has ended. A dead member without a lease therefore blocks the store until an
+    operator starts or removes that member.
     """
     if snapshot.now_ms < snapshot.quarantine_until_ms:
         return None
@@ -41,7 +42,11 @@ def downgrade_command(config: NodeConfig, cluster: str) -> str:
 def late_rollback(
     error: RefusedError, snapshot: Snapshot, config: NodeConfig, cluster: str
 ) -> RefusedError:
-    """Extend the error of a node whose release is too old with the command that would admit it."""
+    """Add a remedy to the error of a node that was refused because its release is too old.
+
+    The new hint names the command that lowers the acting version to that release, and says why the
+    command would be refused as unsafe, if it would.
+    """
     command = downgrade_command(config, cluster)
     evidence = "; ".join(obstacle.evidence for obstacle in obstacles(snapshot, config.installed))
     way_back = f"to return to this release, run: {command}"

@@ -5,7 +5,7 @@ node (one in a short-lived container) has no file from which the new worker coul
 version. But all processes that are forked after the node was made share this piece of memory.
 
 There is no lock, because a worker can be killed while it holds one. A checksum reveals a torn write
-instead, and the reader then knows nothing, like a new container.
+instead, and the reader then starts without a state, as it would in a new container.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class ForkMemory:
         """Return the cluster's state as an earlier worker process has stored it, or None.
 
         The process that created the memory always gets None. It may start its node again much
-        later, when the record is outdated.
+        later, when the stored state is outdated.
         """
         length, checksum = _HEAD.unpack_from(self._shared)
         body = self._shared[_HEAD.size : _HEAD.size + length]

@@ -67,7 +67,9 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
 
 
 def delete_cluster(directory: Path) -> None:
-    """Delete a local cluster's directory. Call this inside of `stopped_local_cluster`.
+    """Delete the directory with the state of a cluster that ran only on this machine.
+
+    Call this inside a `stopped_local_cluster` block, which keeps the nodes from starting.
 
     Raises:
         ConfigError: Something cannot be deleted.

@@ -295,18 +295,20 @@ class Node(OldNode):
         return GossipConfig(transport.address, tuple(await resolve(self.settings.join)))
 
     def expect_startup(self) -> None:
-        """Keep the acting version from rising between the next `start` and `startup_done`.
+        """Keep the acting version from rising until the application has finished starting.
 
-        A release that fails in its own startup then cannot lock the previous one out. The node can
-        be used meanwhile. The program's health checks must also pass before the acting version
-        rises. The integrations call this method for you.
+        This lasts from the node's next `start` until `startup_done` is called. A release that fails
+        in its own startup then cannot lock the previous release out. The node can be used
+        meanwhile. The program's health checks must also pass before the acting version rises. The
+        integrations call this method for you.
         """
         self._expects_startup = True
 
     def startup_done(self) -> None:
         """Report that the application has started, so that the acting version may rise again.
 
-        This ends what `expect_startup` began. Waiting for a version has the same effect.
+        After a call of `expect_startup`, the node keeps the acting version from rising until this
+        report. An application that waits for a version also counts as started.
         """
         if self._startup is not None:
             self._startup.end()
@@ -314,9 +316,9 @@ class Node(OldNode):
     def start_in_thread(self) -> None:
         """Start the node in a background thread, and wait until it may serve.
 
-        This is for programs without asyncio, which use `guard_sync`. The node stops when the
-        process exits. If it is ephemeral (made for a short-lived container), a forked process
-        starts its own node on first use.
+        This is for programs without asyncio, which mark their requests with `guard_sync`. The node
+        stops when the process exits. If the node is ephemeral (made for a short-lived container), a
+        forked process starts its own node on first use.
 
         Raises:
             PeerUpgradeError: Any error of `start`, `wait_operating` or `serve`.
@@ -420,9 +422,10 @@ class Node(OldNode):
             await pending.dismiss()
 
     async def _sign_off(self, started: Started, leave: bool) -> None:
-        """Wait for running operations, then tell the store that the node leaves or is away.
+        """Wait for running requests and jobs, then tell the store that the node is stopping.
 
-        Both together may take `stop_timeout_s`.
+        With `leave` the node ends its membership; otherwise it stays a member that is marked as
+        away. Both steps together may take `stop_timeout_s`.
         """
         timeout_s, now_s = self.settings.stop_timeout_s, started.ports.clock.now_s
         deadline_s = now_s() + timeout_s
@@ -461,7 +464,8 @@ class Node(OldNode):
     def acting(self) -> str | None:
         """The cluster's acting version as far as this node knows, or None until there is one.
 
-        See `operating` and `is_active` for what this node may do.
+        The node may not have switched to that version yet, so use `is_active` to decide what it may
+        do.
         """
         self._follow_fork()
         self._note_poll(self._config.installed)
@@ -484,10 +488,10 @@ class Node(OldNode):
         return serving_behaviour(self._started.core.membership, now_s)
 
     def _note_poll(self, wanted: Version) -> None:
-        """Note that the application asks for a version that is inactive until it has started.
+        """Count a check of a gate that cannot open until the application has finished starting.
 
-        An application that keeps asking is waiting for that version, and would wait for ever. So
-        its startup then counts as finished, and the acting version may rise.
+        The acting version does not rise during the startup, so an application that polls the gate
+        there would wait for ever. After enough checks, the startup therefore counts as finished.
         """
         if self._startup is None or self._startup.is_over or self._started is None:
             return
@@ -505,11 +509,11 @@ class Node(OldNode):
 
         Args:
             version: The release that introduced the new behaviour.
-            provisional: Whether the behaviour stores nothing. It is then also active during the
-                probation of a rollout: a trial period before the acting version rises, from which
-                the cluster can still return.
-            fallback: The answer of an ephemeral node that has started while the store is down, and
-                does not know the acting version yet.
+            provisional: Pass True if the new behaviour stores nothing, so that it can be taken
+                back. It is then also active during the probation: an optional trial period before
+                the acting version rises.
+            fallback: The answer of a node in a short-lived container that has started while the
+                store is down, and does not know the acting version yet.
 
         Raises:
             VersionError: The version cannot be read.
@@ -527,7 +531,10 @@ class Node(OldNode):
         return self._answer(self._parse(version), provisional=provisional, fallback=fallback)
 
     def _answer(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
-        """Work out the result of `is_active` the slow way, which is right in any node state."""
+        """Return whether the version `wanted` is active, without using the cached answers.
+
+        This is the slow path of `is_active`, which is correct in any state of the node.
+        """
         behaviour = self._application.guards.current or self._behaviour()
         self._warn_if_elsewhere()
         self._note_poll(wanted)
@@ -541,8 +548,9 @@ class Node(OldNode):
     def _answer_unknown(self, wanted: Version, fallback: bool | None) -> bool:
         """Answer `is_active` for a node that does not know the acting version yet.
 
-        The acting version must lie between the lowest supported and the installed version, which
-        settles some questions. The others need the fallback.
+        The result is True if `wanted` is at most the node's lowest supported version, and False if
+        it is newer than the installed one. In between, the result is `fallback`; without one,
+        `UnavailableError` is raised.
         """
         if wanted <= self._config.lowest or wanted > self._config.installed:
             return wanted <= self._config.lowest
@@ -585,10 +593,11 @@ class Node(OldNode):
             name: The name that `peerupgrade why` shows if the operation delays an upgrade.
 
         Yields:
-            The version; "" if an ephemeral node serves without knowing it yet.
+            The version. It is "" if a node in a short-lived container serves before it knows the
+            acting version.
 
         Raises:
-            SuspendedError: The node may not operate now. If its process was frozen for longer than
+            SuspendedError: The node may not serve now. If its process was frozen for longer than
                 its lease, it first waits a moment to be admitted again.
         """
         guards = self._application.guards
@@ -606,7 +615,9 @@ class Node(OldNode):
     def guard_sync(self, name: str = "") -> Iterator[str]:
         """Mark a request or job in synchronous code, so that it keeps one version throughout.
 
-        Use it with `with` or as a decorator. Otherwise it works like `guard`.
+        Use it with `with` or as a decorator. It yields that version, and the node confirms a newer
+        one only after the block has ended. It is the synchronous form of `guard`, which has the
+        details.
         """
         guards = self._application.guards
         operation = guards.begin_if_steady(name)
@@ -629,9 +640,10 @@ class Node(OldNode):
         return is_alive and self._application.guards.current is None
 
     def _begin_operation(self, name: str) -> tuple[Guards, Operation]:
-        """Begin a request or job that keeps one version, on the slow path for any node state.
+        """Begin a request or job that keeps one version, whatever state the node is in.
 
-        Return the operation together with the `Guards` object that tracks it.
+        This is the slow path, for when the node's cached state cannot be used. Return the operation
+        together with the `Guards` object that tracks it.
         """
         guards = self._application.guards
         outer = guards.current
@@ -746,7 +758,8 @@ class Node(OldNode):
         """Wait until all shared data is in the format of `version` or a newer one.
 
         Raises:
-            TimeoutError, RefusedError: These are raised as in `wait_settled`.
+            TimeoutError: The wait took longer than `timeout_s`.
+            RefusedError: This node was removed from the cluster meanwhile.
         """
         wanted = self._parse(version)
 
@@ -777,8 +790,8 @@ class Node(OldNode):
         Args:
             name: The name, which is the same on all nodes.
             plain: Write and read dates, decimals and UUIDs as strings, and tuples and sets as
-                lists, as older releases of peerupgrade (before protocol level 3) did. It is enough
-                to say so once.
+                lists, as older releases of peerupgrade (before protocol level 3) did. Once one call
+                has passed True, the collection stays plain.
 
         Raises:
             ConfigError: The name cannot be used.
@@ -841,7 +854,8 @@ class Node(OldNode):
         """Decorator: run `hook(context)` once before the acting version rises to `version`.
 
         The master runs the hook, and the acting version is held back until it succeeds. If the
-        master fails, the next one continues from the last checkpoint: see `StepContext`.
+        master fails, the next one continues from the last checkpoint that the hook has saved with
+        `context.save`.
 
         Args:
             version: The release that needs the hook. The hook also runs if the acting version skips
@@ -856,9 +870,10 @@ class Node(OldNode):
     def migration(self, version: str, *, name: str = "", last: bool = False) -> Register:
         """Decorator: run `hook(context)` once after all members have switched to `version`.
 
-        Use it for shared data that is not in a collection. It pauses together with the conversion
-        of collections. The data version, which promises that no data in an older format is left,
-        rises only after it has succeeded. Otherwise it works like `before`.
+        Use it for shared data that is not in a collection. Pausing the conversion of collections
+        also pauses the hook. The data version, which promises that no data in an older format is
+        left, rises only after the hook has succeeded. The master runs the hook. If the master
+        fails, the next one continues from the last checkpoint that the hook has saved.
 
         Args:
             version: The release that needs the migration.
@@ -914,8 +929,9 @@ class Node(OldNode):
         """Decorator: call `check()` regularly to find out whether the program is healthy.
 
         The program is unhealthy if the check raises an error, returns False or times out. The check
-        may be asynchronous. A rollout upgrades only healthy nodes, continues once the upgraded node
-        is healthy, and reacts to an unhealthy one according to its strategy.
+        may be asynchronous. A rollout, which upgrades one node after the other, takes only healthy
+        nodes, and continues once the upgraded node is healthy. If that node is unhealthy, the
+        rollout reacts as configured, for example by pausing.
 
         Args:
             check: The callback. Several can be registered.
@@ -930,10 +946,11 @@ class Node(OldNode):
     def on_check(self, check: Check) -> Callable[[_Measure], _Measure]:
         """Decorator: judge an upgrade by the number that `measure(node)` returns.
 
-        After a rollout has upgraded this node, the number is measured regularly. The rollout
-        continues once the mean of enough samples is within the bounds. If it is out of them, the
-        rollout reacts as to an unhealthy program. The callback may be asynchronous. It gets the
-        name of this node, or that of another one to compare with.
+        The number, such as an error rate, is measured regularly after this node was upgraded. The
+        upgrade of the cluster continues once the mean of enough samples is within the bounds that
+        `check` sets. A mean outside these bounds is treated like a failed health check. The
+        callback may be asynchronous. It gets the name of this node, or that of another one to
+        compare with.
 
         Raises:
             ConfigError: The check has no bound, or another check has the same name.
@@ -1010,7 +1027,8 @@ class Node(OldNode):
     def _steady(self, started: Started) -> Steady | None:
         """Return a cached state that answers gates quickly until the node's state changes.
 
-        Return None unless the node operates normally, so that gates take the slow path.
+        Return None if the node is not serving normally. In that case, each gate is evaluated from
+        the node's full state.
         """
         membership = started.core.membership
         if not membership.config.has_own_program:  # an agent has no gates, and many inputs

@@ -37,7 +37,12 @@ def operations_class() -> type[Operations]:
 
 
 def notifier_class() -> type[Notifier]:
-    """Import and return the class that sends notifications; it fails as `operations_class` does."""
+    """Import and return the class that sends notifications to operators.
+
+    Raises:
+        UnavailableError: The installed files of peerupgrade have changed since this process
+            started.
+    """
     _load("peerupgrade.runtime.notifier")
     from peerupgrade.runtime.notifier import Notifier
 
@@ -45,9 +50,13 @@ def notifier_class() -> type[Notifier]:
 
 
 def server_class() -> type[HttpServer]:
-    """Import and return the HTTP server's class; it fails as `operations_class` does.
+    """Import and return the class of the node's HTTP server.
 
     The first call takes a few tenths of a second, so an application makes it in a thread.
+
+    Raises:
+        UnavailableError: The installed files of peerupgrade have changed since this process
+            started.
     """
     _load("peerupgrade.runtime.operations")
     _load("peerupgrade.api.server")

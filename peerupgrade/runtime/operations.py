@@ -180,8 +180,8 @@ class Operations:
     def cached_report(self) -> ClusterReport:
         """Report on the cluster from what this node already knows, without asking the store.
 
-        Only the master knows the members. Other nodes report only their own obstacles to an
-        upgrade.
+        Only the master knows the members. On any other node, the report lists only the obstacles to
+        an upgrade that the node can see by itself.
         """
         master, failure = self.core.master, self.ports.bus.failure
         now_ms = self._store_now_ms()
@@ -268,7 +268,7 @@ class Operations:
         return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms)
 
     def _is_in_turn(self, snapshot: Snapshot) -> bool:
-        """True if this node is out of service because a rollout is upgrading it."""
+        """True if this node is out of service because it is its turn to be upgraded."""
         status, record = self.status(), snapshot.record
         rollout = record.rollout if record is not None else None
         has_turn = rollout is not None and rollout.turn_of(status.name) is not None
@@ -277,7 +277,7 @@ class Operations:
     def _local_blockers(
         self, failure: replies.Failed | None, live: bool, now_ms: int
     ) -> list[Blocker]:
-        """Find the obstacles to an upgrade that only this node can see, such as a lost store."""
+        """Find the obstacles to an upgrade that only this node can see, such as a store outage."""
         now_s = self.ports.clock.now_s()
         since_s = None if failure is None else (self._store_failing_since_s or now_s)
         self._store_failing_since_s = since_s
@@ -315,10 +315,10 @@ class Operations:
         return await self.ports.store.history(count)
 
     async def wait_newer(self, revision: int, timeout_s: float) -> ClusterRecord | None:
-        """Wait up to `timeout_s` until the cluster's state has a revision above `revision`.
+        """Wait up to `timeout_s` for a cluster state whose change counter is above `revision`.
 
-        Return the newest cluster record that the node has saved, even after a timeout. A record
-        that is not saved yet does not count, because the node does not act on it.
+        Return the newest cluster state that the node has saved on its disk, even after a timeout. A
+        state that is not saved yet does not count, because the node does not act on it.
         """
 
         def is_newer() -> bool:
@@ -433,7 +433,7 @@ class Operations:
         return reply.snapshot
 
     def _accepted(self, request: OperatorRequest | Resolve, reply: replies.Reply) -> replies.Reply:
-        """Return the store's reply if the change was made, or else raise the matching error."""
+        """Return the store's reply if it applied an operator's request, or else raise an error."""
         config = self.core.membership.config
         match reply:
             case replies.Done() | replies.Resolved():
@@ -462,7 +462,8 @@ class Operations:
 
         Raises:
             UnknownMemberError: There is no member of this name.
-            RefusedError, UnavailableError: These are raised as in `submit`.
+            RefusedError: A rule forbids the removal, for example because the member may still run.
+            UnavailableError: The store did not answer; the member may have been removed.
         """
         snapshot = await self._snapshot()
         # The member may already be excluded, but not yet in every partition of the shared data.
@@ -545,10 +546,11 @@ class Operations:
 
 
 def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
-    """Adjust the obstacle "no master" in a report that a command's temporary node has made.
+    """Correct the problem "no master" in a list of what blocks an upgrade, and return the list.
 
-    That node cannot be master, and may be the only one that runs. A cluster without members, such
-    as a service that is scaled to zero, needs no master.
+    The list comes from a temporary node that a command has started, which cannot become master. So
+    the advice to start a real node is added. If the cluster has no members, such as a service that
+    is scaled to zero, it needs no master, and the problem is dropped.
     """
     corrected = []
     for blocker in own:
@@ -571,7 +573,10 @@ def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Sna
 
 
 def _store_note(failure: replies.Failed | None, live: bool) -> str:
-    """Describe a problem of the store, and whether the data is old; "" if there is none."""
+    """Describe why the store cannot be used, for operators; return "" if `failure` is None.
+
+    Unless `live` is true, the text adds that the report shows only the last known state.
+    """
     if failure is None:
         return ""
     problem = "refuses writes" if failure.refused else "does not answer"

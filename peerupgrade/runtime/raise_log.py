@@ -37,7 +37,7 @@ class RaiseLog:
         self._watch = RaiseWatch()
 
     def receive(self, now_s: float, message: Broadcast) -> None:
-        """Update the timing from a broadcast of the store, and save it once a rise is complete."""
+        """Use a broadcast to time the rise of the acting version; save the result at its end."""
         if isinstance(message, RecordChanged):
             completed = self._watch.record_changed(now_s, message.record)
             if completed is not None:

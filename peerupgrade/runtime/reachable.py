@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class _Node(Protocol):
-    """The methods of `Node` that are needed here. Importing that class would create a cycle."""
+    """The methods of `Node` that start and stop it, declared here to avoid an import cycle."""
 
     async def start(self) -> None: ...
     async def serve(self) -> str: ...
@@ -19,8 +19,8 @@ class _Node(Protocol):
 async def start_reachable(node: _Node) -> None:
     """Start a node, serve its HTTP interface, and only then wait until the cluster admits it.
 
-    In this order, `peerupgrade why` can say what the node waits for. If the start fails or is
-    cancelled, the node is stopped again.
+    Because the HTTP interface is up first, operators can ask the node what it is waiting for. If
+    the start fails or is cancelled, the node is stopped again.
     """
     await node.start()
     try:

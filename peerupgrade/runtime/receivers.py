@@ -32,8 +32,8 @@ class Notifying:
         callback: The function that the master calls. It is called again later if it fails or takes
             a minute.
         blocked_s: How long something must hold back the upgrade before it is reported.
-        book: The place in the store, one of `BOOKS`, where masters note what was sent. Each
-            receiver needs its own.
+        book: The name of the hash in the store, one of `BOOKS`, in which masters note what was
+            sent. Each receiver needs its own.
         name: The name of the receiver that operators see.
 
     Raises:

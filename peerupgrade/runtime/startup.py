@@ -2,9 +2,10 @@
 
 A release that fails in its own startup must not raise the acting version, or the previous release
 could not return. But an application may wait for the new version in its startup, and would then
-wait for itself. So waiting counts as the end of the startup, and so does polling a closed gate. A
-wait for an `on_acting` callback cannot be detected, so the startup of an application with such a
-callback ends after a time limit.
+wait for itself. So the startup counts as finished once the application waits for a version, or
+keeps asking a closed gate. An application may also wait for its `on_acting` callback to announce
+the new version. That cannot be detected, so with such a callback the startup ends after a time
+limit.
 """
 
 from __future__ import annotations
@@ -36,9 +37,10 @@ class Startup:
             self._feed(ProgramChanged(ProgramState.STARTED))
 
     def note_poll(self) -> None:
-        """Count a question for a version that is not active yet, and end the startup on a loop.
+        """Count a check of a closed gate; after many of them, treat the startup as finished.
 
-        An application that keeps asking is waiting for that version, which its startup holds back.
+        An application that polls a gate is waiting for a new acting version. The version does not
+        rise during the application's startup, so the wait would never end.
         """
         self._polls += 1
         if self._polls == 1:
@@ -47,9 +49,11 @@ class Startup:
             self.end()
 
     async def limit(self, operates: Callable[[], Awaitable[None]]) -> None:
-        """End the startup some time after the node's admission, which `operates` waits for.
+        """Wait until the node is admitted, then end the startup after a fixed time at the latest.
 
-        The application may be waiting for an `on_acting` callback, which cannot be detected.
+        `operates` waits for the admission. The acting version does not rise during the startup. An
+        application that waits there for its `on_acting` callback to announce the new version cannot
+        be detected, and would wait for ever without this limit.
         """
         await operates()
         await asyncio.sleep(_CALLBACK_WAIT_S)

@@ -23,8 +23,8 @@ _POLL_S = 2.0  # between reads of what is not broadcast: progress of data and ho
 class StoreCopy:
     """A local copy of the cluster's state in the store, which broadcasts keep up to date.
 
-    Theory of operation: the node reads the store once. Then it follows the members' channel, as the
-    master does, and reads again only when it has missed a message. So watching an idle cluster
+    Theory of operation: the node reads the store once. Then it applies the store's broadcasts about
+    changed members, and reads again only when it has missed a message. So watching an idle cluster
     costs the store nothing.
     """
 
@@ -75,7 +75,7 @@ class StoreCopy:
         return has_ended or is_data_pending(self.snapshot) or _has_job(self.snapshot.record)
 
     def begin_read(self) -> None:
-        """Note that a read of the store begins, so that broadcasts are kept until it has ended."""
+        """Note that a read of the store begins, so that broadcasts can be applied to its result."""
         self._later, self._is_stale = [], False
 
     def read(self, now_s: float, snapshot: Snapshot | None) -> None:

@@ -49,7 +49,8 @@ def _listed(path: str) -> tuple[str, ...]:
 def supported(scheme: Scheme, installed: str, lowest: str) -> tuple[Version, Version]:
     """Parse a node's installed version and the oldest version that it supports.
 
-    If the versions are named `changes`, the two default to the last and the first change.
+    Return them in that order. If the project lists named changes in place of version numbers, the
+    installed version defaults to the last change, and the oldest to the first.
 
     Raises:
         VersionError: A version is invalid, or the lowest is above the installed one.
@@ -80,9 +81,10 @@ class VersionReader:
         self.scheme = self._read()
 
     def installed(self, installed: str, lowest: str) -> InstalledChanged:
-        """Parse a newly installed version and its oldest supported one into a node's input.
+        """Parse a newly installed version and the oldest version that it supports.
 
-        The file with the list of versions is read again first.
+        Return the event that tells the node's decision logic about them. If the order of versions
+        comes from a file, that file is read again first.
 
         Raises:
             ConfigError: The versions cannot be read, or contradict each other, or the list has

@@ -34,7 +34,9 @@ class Visitor(Node):
         self._internals.role.joins = False
 
     async def wait_operating(self, *, patient: bool = False) -> None:
-        """Wait until the cluster and its master are known.
+        """Wait until this temporary node has read the cluster's state from the store.
+
+        Then wait briefly for a heartbeat of the master, if the cluster has one.
 
         Raises:
             UnavailableError: The store does not answer.
@@ -63,9 +65,10 @@ class Visitor(Node):
         return Client(served.url, self.settings.token)
 
     def caretaker(self) -> Node | None:
-        """Return a temporary node that can act as master to finish a downgrade.
+        """Return a new temporary node that can be master while a command carries out a downgrade.
 
-        Return None if the cluster has a master, or has no acting version yet.
+        The master makes the cluster's decisions, so a cluster whose nodes are all stopped needs
+        this stand-in. Return None if the cluster has a master, or has no acting version yet.
         """
         status, scheme = self.status(), self.scheme
         if status.since_heartbeat_s is not None or status.acting is None:

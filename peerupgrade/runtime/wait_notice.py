@@ -29,13 +29,16 @@ class WaitNotice:
         self._told = ""
 
     def end(self) -> None:
-        """Reset the notice, because the wait is over or the log has explained it in other words."""
+        """Forget that the node is waiting, so that no warning about the wait is logged.
+
+        Call this when the wait is over, or when another log message has explained it.
+        """
         self._due_s, self._told = None, ""
 
     def check(self, now_s: float) -> None:
         """Log why the node waits, if it has waited long enough.
 
-        Call this after each input while the node does not operate.
+        Call this after each event that the node handles, as long as it is not serving.
         """
         membership = self._core.membership
         # A version that does not fit is already logged as an event, if the log shows those.

@@ -10,7 +10,8 @@ from contextlib import suppress
 class Waiters:
     """Lets tasks wait until a condition holds. All conditions are tested at each `notify`.
 
-    A condition that holds for only one such moment ends the wait, too.
+    A wait ends if its condition was true at one `notify`, even if it is false again by the time
+    that the task runs.
     """
 
     def __init__(self) -> None:
@@ -28,7 +29,7 @@ class Waiters:
             del self._waiting[future]
 
     def notify(self) -> None:
-        """Check all conditions, because something has changed."""
+        """Test the condition of each waiting task again, and wake those whose condition holds."""
         for future, reached in self._waiting.items():
             if not future.done() and reached():
                 future.set_result(None)

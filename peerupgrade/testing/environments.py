@@ -30,15 +30,18 @@ from peerupgrade.testing.memory import MemoryCluster
 
 @dataclass(frozen=True, slots=True)
 class Installed:
-    """A release of your program in its own virtual environment, for a test with `rolling`.
+    """A release of your program in its own virtual environment, for an upgrade test.
 
-    The environment must also contain this release of peerupgrade.
+    Pass it as `old` or `new` to the decorator `rolling`, which tests random upgrades between two
+    releases. The release then runs in a child process. Its environment must contain the same
+    release of peerupgrade as the test's.
 
-    Arguments and results of its methods, and the values in `shared`, are copied between processes.
+    The arguments and results of your program's methods are copied between the processes. So are the
+    values in `shared`, the dictionary that the test and all nodes have in common.
 
     Attributes:
-        program: A function, given as `module:function`. It gets a node and `shared`, and returns
-            the program.
+        program: A function, given as `module:function`. It gets a node and the dictionary `shared`,
+            and returns the object whose methods the test calls.
         python: The interpreter of the virtual environment. The default is that of the test.
         path: The directory with the release's modules, if they are not installed.
     """
@@ -49,7 +52,7 @@ class Installed:
 
 
 class ReleaseProcess:
-    """Controls the child process in which a test runs all nodes of one release; see `host`.
+    """Controls the child process in which a test runs all nodes of one release.
 
     Attributes:
         next_at_s: The virtual time of the process's next timer; None if it has none.
@@ -83,7 +86,10 @@ class ReleaseProcess:
         self._run_until_it_rests()
 
     def resume(self, now_s: float, order: str, *details: Any) -> None:
-        """Send the process an order, and let it run until it is idle at this virtual time."""
+        """Send the child process an order, and wait until it has nothing left to do.
+
+        `now_s` is the virtual time to which the child sets its clock.
+        """
         self._connection.send((now_s, self._shared, order, details))
         self._run_until_it_rests()
 
@@ -135,7 +141,11 @@ class ReleaseProcess:
 
 @contextmanager
 def release_processes(releases: Iterable[object]) -> Iterator[Mapping[Installed, ReleaseProcess]]:
-    """Start a child process for each `Installed` release, and end them all after the block."""
+    """Start a child process for each release that has its own virtual environment.
+
+    Those are the `Installed` objects among `releases`. Yield the processes by release, and end them
+    all after the block.
+    """
     processes: dict[Installed, ReleaseProcess] = {}
     try:
         for release in releases:
@@ -148,7 +158,9 @@ def release_processes(releases: Iterable[object]) -> Iterator[Mapping[Installed,
 
 
 class InstalledCluster:
-    """A test cluster like `Cluster`, whose nodes run in a separate process for each release.
+    """A test cluster in virtual time that runs the nodes of each release in a separate process.
+
+    Each release can therefore be installed in a virtual environment of its own.
 
     Attributes:
         programs: A proxy for the program of each node, by the node's name. All of its methods are
@@ -187,7 +199,7 @@ class InstalledCluster:
             process.end()
 
     async def downgrade(self, version: str) -> None:
-        """Return to an older acting version; see `Cluster.downgrade`."""
+        """Lower the test cluster's acting version, and wait until all nodes have confirmed it."""
         await self._call(next(iter(self._homes.values())), "", "downgrade", version)
 
     async def release_hold(self) -> None:
@@ -203,7 +215,10 @@ class InstalledCluster:
     async def _call(
         self, process: ReleaseProcess, node: str, method: str, *args: Any, **kwargs: Any
     ) -> Any:
-        """Call a method of a node's program in its process, or of the host if `node` is empty."""
+        """Call a method of a node's program in a child process, and return the result.
+
+        If `node` is empty, the method is one of the object that runs that process's nodes.
+        """
         number, now_s = next(self._numbers), asyncio.get_running_loop().time()
         process.resume(now_s, "call", number, node, method, args, kwargs)
         while number not in process.results:
@@ -214,7 +229,10 @@ class InstalledCluster:
         raise value
 
     async def _continue(self, until_s: float = float("inf")) -> None:
-        """Deliver pending broadcasts, or else advance virtual time to a process's next timer."""
+        """Deliver pending broadcasts to the child processes, or else advance virtual time.
+
+        Time advances to the earliest timer of any process, but not beyond `until_s`.
+        """
         await asyncio.sleep(0)  # the store broadcasts with the event loop
         now_s, processes = asyncio.get_running_loop().time(), self._processes.values()
         waiting = [process for process in processes if process.inbox]

@@ -38,7 +38,7 @@ class GateCoverage:
         Node.is_active = is_active  # type: ignore[assignment, method-assign]
 
     def stop(self) -> None:
-        """Stop recording, and restore the original `Node.is_active`."""
+        """Stop recording the answers of gates, and restore the original `Node.is_active`."""
         Node.is_active = self._original  # type: ignore[method-assign]
 
     @cached_property

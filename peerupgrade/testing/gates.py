@@ -39,7 +39,8 @@ class Gate:
     """One place in a program's source that depends on the acting version.
 
     Attributes:
-        call: The name of the method that is called, or the phase of a database revision.
+        call: The name of the method that is called, such as `is_active`. For an Alembic revision it
+            is `expand` or `contract`, or the name of an operation that breaks older programs.
         version: The version as it is written; "" if there is none, or if only running the program
             would tell.
         problem: What is wrong with the gate; None if nothing is.
@@ -54,12 +55,14 @@ class Gate:
 
 @dataclass(frozen=True, slots=True)
 class Releases:
-    """The facts about a program's versions by which its gates are judged. Empty means unknown.
+    """What is known about a program's versions, to find gates that name an impossible version.
+
+    An empty attribute means that the fact is unknown.
 
     Attributes:
         scheme: The rules by which versions are compared.
         installed: The version that is being built.
-        lowest_supported: The oldest version that it can run beside.
+        lowest_supported: The oldest version that the installed version can run beside.
         known: All versions that exist.
     """
 
@@ -173,8 +176,8 @@ class _Finder:
     """Finds the gates in the syntax tree of one module.
 
     `constants` has the string constants of all modules, by module name and path. `collections` has
-    the names that hold a collection in any module, because a class may use one that its base class
-    has made.
+    the names of all variables and attributes that hold a collection of shared data, whose `format`
+    calls count as gates. They come from all modules, because a class may inherit such an attribute.
     """
 
     def __init__(
@@ -197,7 +200,7 @@ class _Finder:
             self._learn(node)
 
     def gates(self) -> Iterator[Gate]:
-        """Yield the module's gates, in no particular order."""
+        """Yield each place in the module that depends on the acting version, in no fixed order."""
         for call in ast.walk(self._tree):
             name = self._name(call) if isinstance(call, ast.Call) else None
             if name is None or not isinstance(call, ast.Call):
@@ -214,7 +217,11 @@ class _Finder:
         yield from self._revision()
 
     def _revision(self) -> Iterator[Gate]:
-        """If the module is an Alembic revision, yield it and its operations that break old code."""
+        """If the module is an Alembic revision for a release, yield a `Gate` for it.
+
+        If the revision should only add to the schema, also yield one for each of its operations
+        that would break the previous release.
+        """
         release, phase = (self._texts.get(name, "") for name in ("release", "phase"))
         if "revision" not in self._texts or phase not in ("expand", "contract"):
             return
@@ -232,7 +239,11 @@ class _Finder:
         return None
 
     def _is_gate(self, name: str, call: ast.Call) -> bool:
-        """Return False for a call of `format` that is not on a collection, such as `str.format`."""
+        """Return whether a call of a method with a gate's name really is a gate.
+
+        Only `format` is in doubt. It is a gate if it is called on a collection of shared data, and
+        not if it is `str.format`, for example.
+        """
         if name != "format":
             return True
         assert isinstance(call.func, ast.Attribute)

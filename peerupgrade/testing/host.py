@@ -101,7 +101,11 @@ class _Host:
         self._loop.run_forever()
 
     def _rest(self, next_at_s: float | None) -> float:
-        """Report idleness to the test's process, take its next order, and return the time."""
+        """Tell the test's process that this one is idle, then wait for its next order and begin it.
+
+        `next_at_s` is the virtual time of this process's next timer, if it has one. Return the
+        virtual time that came with the order.
+        """
         self._connection.send(("rests", next_at_s, self._shared))
         now_s, shared, order, details = self._connection.recv()
         if shared != self._shared:
@@ -157,7 +161,7 @@ class _Host:
         return self._cluster.disks[name].state
 
     async def downgrade(self, version: str) -> None:
-        """Return to an older acting version."""
+        """Lower the test cluster's acting version, and wait until all nodes have confirmed it."""
         await self._cluster.downgrade(version)
 
     async def release_hold(self) -> None:

@@ -73,7 +73,8 @@ class Cluster:
 
         Args:
             name: The name of the node. A node that has run before continues with its disk.
-            installed: The installed version. With the setting `changes`, "" means the last change.
+            installed: The installed version. If the setting `changes` lists named changes in place
+                of version numbers, "" means the last of them.
             release: A function or class that gets the node before it starts, and returns your
                 program.
             settings: Further settings of the node.
@@ -130,10 +131,10 @@ class Cluster:
     # --- operators --------------------------------------------------------------------------------
 
     async def downgrade(self, version: str) -> None:
-        """Return to an older acting version, as `peerupgrade downgrade start` does.
+        """Lower the acting version to `version`, and wait until all nodes have confirmed it.
 
-        The software stays as it is. The acting version then does not rise again until
-        `release_hold`.
+        This is what `peerupgrade downgrade start` does. The installed software stays as it is. The
+        acting version does not rise again until you call `release_hold`.
 
         Raises:
             RefusedError: The downgrade is not allowed; the message lists the obstacles.
@@ -173,9 +174,10 @@ class Cluster:
     async def connect(
         self, settings: Settings, _read_store: Callable[[], str] | None = None
     ) -> AsyncIterator[tuple[Ports, Sequence[RedisLink]]]:
-        """Connect a node that your program creates itself to this in-memory cluster.
+        """Open the in-memory store, disk and clock of this test cluster for a node.
 
-        Pass the method to the node: `Node(settings, connect=cluster.connect)`.
+        Use it for a node that your program creates itself, by passing the method to that node:
+        `Node(settings, connect=cluster.connect)`.
         """
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualTimeLoop) and self._standstill is not None:

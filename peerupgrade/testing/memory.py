@@ -65,7 +65,7 @@ class MemoryCluster:
         return MemoryStore(self)
 
     def lock_server(self, index: int) -> MemoryLockServer:
-        """Connect to a lock server; number 0 is the store."""
+        """Return a connection to a server for the master's election lock; number 0 is the store."""
         return MemoryLockServer(self, index)
 
     def bus(self) -> MemoryBus:
@@ -108,7 +108,7 @@ class MemoryCluster:
         return reply
 
     def execute_lock(self, index: int, request: LockRequest) -> LockReply:
-        """Execute a request to a lock server."""
+        """Acquire, extend or release the master's election lock on the server at `index`."""
         if self.down if index == 0 else index in self.locks_down:
             return LockReply(False, answered=False)
         if index == 0:
@@ -121,7 +121,11 @@ class MemoryCluster:
         return reply
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Subscribe to a channel; return a function that unsubscribes."""
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes.
+
+        With `members`, `receive` gets the changes of members. Otherwise it gets the changes of the
+        cluster's own state, such as its versions.
+        """
         subscriber = (receive, members)
         self._subscribers.append(subscriber)
         self._deliver(receive, Subscribed())
@@ -159,7 +163,7 @@ class Server(Protocol):
         ...
 
     def execute_lock(self, index: int, request: LockRequest) -> LockReply:
-        """Carry out one request to a lock server."""
+        """Acquire, extend or release the master's election lock on the server at `index`."""
         ...
 
     def publish(self, messages: Sequence[Broadcast]) -> None:
@@ -167,12 +171,16 @@ class Server(Protocol):
         ...
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Subscribe to the store's broadcasts, and return a function that unsubscribes."""
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes.
+
+        With `members`, `receive` gets the changes of members. Otherwise it gets the changes of the
+        cluster's own state, such as its versions.
+        """
         ...
 
 
 class MemoryConnection:
-    """One node's connection to the in-memory store, which a test can cut and restore."""
+    """One node's connection to the in-memory store. A test can cut it, and restore it."""
 
     def __init__(self, cluster: MemoryCluster) -> None:
         self._cluster = cluster
@@ -190,7 +198,7 @@ class MemoryConnection:
         return self._cluster.state
 
     def cut(self) -> None:
-        """Cut the node off from the store: all its requests and messages are lost from now on."""
+        """Cut the node off from the store, so that all its requests and messages are lost."""
         self._is_cut = True
 
     def mend(self) -> None:
@@ -204,7 +212,7 @@ class MemoryConnection:
         return Failed("the store is down") if self._is_cut else self._cluster.execute(request)
 
     def execute_lock(self, index: int, request: LockRequest) -> LockReply:
-        """Carry out one request to a lock server."""
+        """Acquire, extend or release the master's election lock on the server at `index`."""
         if self._is_cut:
             return LockReply(False, answered=False)
         return self._cluster.execute_lock(index, request)
@@ -215,7 +223,11 @@ class MemoryConnection:
             self._cluster.publish(messages)
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Subscribe to the store's broadcasts, and return a function that unsubscribes."""
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes.
+
+        With `members`, `receive` gets the changes of members. Otherwise it gets the changes of the
+        cluster's own state, such as its versions.
+        """
 
         def receive_unless_cut(message: Broadcast) -> None:
             if not self._is_cut:
@@ -315,7 +327,11 @@ class MemoryBus:
         self._cluster = cluster
 
     async def listen(self, receive: Receive, *, members: bool) -> None:
-        """Receive messages until cancelled."""
+        """Pass each of the store's broadcasts to `receive`, until cancelled.
+
+        With `members`, these are the changes of members. Otherwise they are the changes of the
+        cluster's own state, such as its versions.
+        """
         unsubscribe = self._cluster.subscribe(receive, members=members)
         try:
             await asyncio.get_running_loop().create_future()  # never done

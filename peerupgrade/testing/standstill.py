@@ -1,14 +1,16 @@
 """Ends a test that waits for something that cannot happen.
 
 Theory of operation: nodes send heartbeats for ever, so in virtual time a test that waits in vain
-never runs out of timers. Virtual time alone is no limit, because a test may rightly wait for a bake
-time of a month. So the test fails only if all of this holds:
+never runs out of timers. Virtual time alone is no limit, because a test may rightly let a new
+release run for a month before the acting version rises. So the test fails only if all of this
+holds:
 
 - For ten real seconds and six virtual hours, nothing in the store has changed.
 - No `sleep` or timeout is still running that began in the first half of that time.
 - Nothing has begun to sleep for a minute or longer, as a test does that steps through a year. If
   the test waits for a node, such sleeps are only the routine of its program, and do not count.
-- The cluster itself does not wait for a time, such as the end of a bake time or of a freeze.
+- The cluster itself does not wait for a time, such as the end of a period in which upgrades are
+  forbidden.
 """
 
 from __future__ import annotations
@@ -110,7 +112,10 @@ class Standstill:
 
 
 def _progress(state: StoreState) -> object:
-    """Return a value that changes with each write and upgrade phase, but not with a lease."""
+    """Return a summary of the store's state that changes whenever the cluster makes progress.
+
+    Writes of shared data and steps of an upgrade change the summary. Renewals of leases do not.
+    """
     stamps = [(data.last_stamp, len(data.documents)) for data in state.collections.values()]
     hooks = [(hook.checkpoint, hook.done, hook.finished) for hook in state.steps.values()]
     return state.record, state.members_revision, stamps, hooks

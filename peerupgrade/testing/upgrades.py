@@ -93,8 +93,8 @@ def rolling(  # noqa: PLR0913 - all are keywords
         moves: The number of events in each upgrade.
         downgrades: Whether to complete the upgrade halfway through, and then let an operator try to
             lower the acting version again and to put the old release back.
-        changes: The setting `changes` of the new release. The old release lacks the last change.
-            Without it, the releases are 1.0 and 2.0.
+        changes: The named changes of the new release, if you use those in place of version numbers.
+            The old release lacks the last change. Without it, the releases are 1.0 and 2.0.
 
     Returns:
         A test without parameters. A failure has notes: its seed, and the shortest sequence of
@@ -195,7 +195,7 @@ class _Upgrade:
             await self._operate(name, number)
 
     async def _complete(self) -> None:
-        """Install the new release everywhere, and wait until the upgrade is complete."""
+        """Install the new release on every test node, and wait until the upgrade is complete."""
         for name, installed in self._installed.items():
             if installed == self._old:
                 await self._install(name, self._new)

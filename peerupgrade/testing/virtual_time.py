@@ -73,7 +73,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         super().__init__(self._jumping)
 
     def run_until_complete(self, future: Any) -> Any:
-        """Run the loop until a coroutine or future is done, and note it as `main`."""
+        """Run the loop until a coroutine or future is done, and keep its task in `self.main`."""
         awaited = asyncio.ensure_future(future, loop=self)
         self.main = awaited if isinstance(awaited, asyncio.Task) else None
         return super().run_until_complete(awaited)
@@ -93,7 +93,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return timer
 
     def has_long_timer(self, *, set_before_s: float) -> bool:
-        """True if a timer of a minute or longer that was set before this time has yet to fire."""
+        """True if a pending timer of a minute or longer was set before the time `set_before_s`."""
         return any(
             at_s < set_before_s and self._is_pending(timer) for at_s, timer in self._long_timers
         )

@@ -57,7 +57,8 @@ class RecordChange(Struct, frozen=True):
     Attributes:
         before, after: Hashes that identify the cluster record before and after the change.
         fields: The changed fields, in the form that they have in the store.
-        rollout: How the rollout has changed, if `fields` does not contain it; "" if it has not.
+        rollout: The changes to the progress of the node-by-node upgrade, as JSON. It is "" if there
+            are none, or if `fields` has that progress in full.
     """
 
     before: str
@@ -246,9 +247,10 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
 
 @cache
 def _readers(kind: type) -> Mapping[str, tuple[Callable[[Any], object], bool, str]]:
-    """Work out how to parse each field of a type.
+    """Return how to parse each field of a struct type from the store's strings, by field name.
 
-    Each name maps to its parsing function, whether "" means None, and the name of its sort key.
+    Each value has three items: the parsing function; whether "" stands for None; and, for a field
+    that holds a version, the name of the extra entry by which the store sorts it (otherwise "").
     """
     hints = get_type_hints(kind)
     return {name: (*_reader(hints[name]), key) for name, key in _key_names(kind).items()}
@@ -277,7 +279,7 @@ def _read_nested(kind: type, fields: Any) -> object:
 
 @lru_cache(maxsize=64)  # a master reads the same few versions from thousands of members
 def _read_version(text: Any, key: Any) -> Version:
-    """Build a version from its text and its sort key.
+    """Build a version from its text and its sort key, the string by which versions are compared.
 
     Gossip omits the keys of PEP 440 versions, because they follow from the text.
     """

@@ -56,7 +56,7 @@ _ARRAY_BYTES = 4  # a longer array of news has a longer header
 
 
 class Frames:
-    """Wraps one node's gossip packets in encrypted or checksummed frames, and unwraps others'.
+    """Wraps outgoing gossip packets in encrypted or checksummed frames, and unwraps incoming ones.
 
     Args:
         cluster: The name of the cluster. Frames of other clusters are refused, even with the same
@@ -190,9 +190,10 @@ class Frames:
 
 
 def _datagram_bytes(packet: Packet) -> int:
-    """Return how large the datagram of a packet may be.
+    """Return the size limit for the UDP datagram that carries this gossip packet.
 
-    A heartbeat with very many labels may not fit into the usual size, and would never be spread.
+    The limit is higher than usual if the first heartbeat in the packet is large, as that of a node
+    with many labels is. Otherwise that heartbeat could never be sent.
     """
     first = () if isinstance(packet, Table) else packet.news[:1]
     is_large = any(heartbeat_bytes(beat) > _LARGE_HEARTBEAT_BYTES for beat in first)
@@ -200,7 +201,10 @@ def _datagram_bytes(packet: Packet) -> int:
 
 
 def _fitting(packet: Ping | PingRequest | Ack | Update, spare: int) -> Packet | None:
-    """Drop news from the end of a packet until it fits `spare` bytes; None if it never fits."""
+    """Shorten a gossip packet to `spare` bytes by dropping the last of the heartbeats it carries.
+
+    Return None if the packet is too large even without any heartbeats.
+    """
     spare -= len(packet_to_bytes(replace(packet, news=()))) + _ARRAY_BYTES
     if spare < 0:
         return None

@@ -17,13 +17,13 @@ class ReplayGuard:
 
     Theory of operation: a sender numbers its frames within a session, which is a random value of
     its process. For each session the guard keeps the highest number, and one bit for each lower
-    number in the window. Older frames are refused. Only authentic frames are checked, so strangers
-    can neither fill the table nor displace sessions.
+    number in the window. Older frames are refused. Only frames that were decrypted successfully are
+    checked, so senders without the key cannot use up the guard's memory.
 
     A replay can still succeed once if the receiver has restarted, or has seen 4,096 other sessions
     since. That is harmless. Heartbeats and records are ordered, so old ones change nothing; nobody
-    waits for the sequence number of an old `Ack`; an old `Ping` causes one answer, to the address
-    that it contains.
+    waits for an old acknowledgement; an old ping causes one answer, to the address that it
+    contains.
     """
 
     def __init__(self) -> None:
@@ -33,7 +33,11 @@ class ReplayGuard:
         return len(self._sessions)
 
     def is_first(self, session: bytes, number: int) -> bool:
-        """Return True if the frame with this number is new in its session, and remember it."""
+        """Return True unless this numbered gossip packet may have been received before.
+
+        The number is then remembered. `session` identifies the sending process, which numbers its
+        packets.
+        """
         known = self._sessions.get(session)
         if known is None:
             if len(self._sessions) >= _SESSIONS_MAX:
@@ -77,7 +81,7 @@ class SourceLimits:
         return len(self._known)
 
     def allow(self, source: str, now_s: float) -> bool:
-        """Check whether a source may send another frame, and count it."""
+        """Return True, and count the packet, if its sender is within its rate limit."""
         bucket = self._known.get(source, self._strangers)
         bucket.tokens += (now_s - bucket.at_s) * self._per_s
         bucket.tokens = min(bucket.tokens, self._burst)
@@ -88,7 +92,10 @@ class SourceLimits:
         return True
 
     def add_known(self, source: str, now_s: float) -> None:
-        """Give a sender its own rate limit, because it has sent an authentic frame."""
+        """Give a sender its own rate limit, because one of its packets has proved authentic.
+
+        Unknown senders all share one limit.
+        """
         if source in self._known:
             self._known.move_to_end(source)
             return

@@ -3,12 +3,14 @@
 Theory of operation: a payload is one byte for the kind of packet, then one msgpack array. Arrays
 have no names, so positions must never change: a release may only append to an array. Older releases
 ignore the additions, and newer ones use defaults when they are missing. Packets of an unknown kind
-are refused with their own fault. Any other change must increase `frames.READABLE_BY`. Most
-heartbeats, digests and records are received repeatedly, so they are cached by their bytes.
+are refused, and counted separately. Any other change must increase `frames.READABLE_BY`, the oldest
+format version that can read our packets. Most parts of a packet, such as heartbeats and the
+cluster's state, are received repeatedly, so their decoded form is cached.
 
 No length from the network is trusted: each array, map and text has a limit, and msgspec allocates
-memory only for bytes that have arrived. But it recurses without a limit of its own, so deep nesting
-could crash the process. Payloads that are long enough for that are checked by msgpack first.
+memory only for bytes that have arrived. But msgspec recurses without a limit of its own, so deep
+nesting could crash the process. So the msgpack library first checks each payload that is long
+enough to be nested that deeply.
 """
 
 from __future__ import annotations
@@ -142,7 +144,7 @@ def heartbeat_bytes(beat: Heartbeat) -> int:
 
 
 def _cached(read: Callable[[bytes], _T], count: int) -> Callable[[Raw], _T]:
-    """Wrap a function so that it keeps its latest `count` results."""
+    """Wrap a decoding function so that it caches its results for the last `count` inputs."""
     read_cached = lru_cache(maxsize=count)(read)
 
     def read_raw(raw: Raw) -> _T:
@@ -234,9 +236,9 @@ class _RecordEncoder:
     def _encode(self, record: ClusterRecord) -> Raw:
         """Encode the fields of the cluster's state that differ from their defaults.
 
-        The sort keys of PEP 440 versions are left out. From protocol level 3 on, all nodes can read
-        a compressed record. Compression pays off because the entries of a rollout's nodes are
-        alike.
+        The sort keys of PEP 440 versions are left out, because receivers can compute them. A large
+        result is compressed if all nodes can read that (protocol level 3). Compression pays off
+        during an upgrade, when the state has a similar entry for each node that is down.
         """
         keyless = record.scheme == PEP440.text
         texts = {
@@ -310,8 +312,9 @@ class _Layout:
     Args:
         kind: The first byte of the payload.
         packet: The type of the packet.
-        fields: The fields after the sender and the digest, with their limits. A cluster record
-            comes first and the heartbeats come last. The others are in the order of the type.
+        fields: The names and size-limited types of the array's items, except for the two that every
+            packet begins with. The cluster's state, if present, must come first, and the heartbeats
+            last. The others are in the order in which `packet` declares them.
     """
 
     def __init__(self, kind: int, packet: Callable[..., Packet], **fields: Any) -> None:

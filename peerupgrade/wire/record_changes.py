@@ -1,10 +1,11 @@
 """Describes changes to the cluster's state as differences, so nodes need not receive all of it.
 
 Theory of operation: during a rollout, the master writes the cluster's state (its record) several
-times for each node, and that record describes every node that is down. So from protocol level 3 on,
-such a write broadcasts only the changed fields, with hashes that identify the record before and
-after. The rollout is one field; the master, which knows the old and the new one, describes how it
-has changed. A node that has another record reads the store.
+times for each node, and that record describes every node that is down. So once all nodes support it
+(protocol level 3), such a write broadcasts only the changed fields, with hashes that identify the
+record before and after. The progress of the rollout is one large field, so the master describes the
+changes within that field. A node whose own copy is not the record before the change cannot apply
+it, and reads the store instead.
 """
 
 from __future__ import annotations
@@ -28,7 +29,12 @@ _TURNS = ("turns", "preparing")
 
 
 class _Turns(Struct, frozen=True):
-    """The node upgrades of a rollout that are new or changed, and the nodes whose upgrade ended."""
+    """What has changed in a cluster's node-by-node upgrade between two of its states.
+
+    Attributes:
+        given: The new or changed orders, each of which tells one node to prepare or to upgrade.
+        ended: The names of the nodes whose earlier order has ended.
+    """
 
     given: tuple[Turn, ...] = ()
     ended: tuple[str, ...] = ()
@@ -41,7 +47,10 @@ class _RolloutChange(Struct, frozen=True, omit_defaults=True):
 
 
 def mark_of(record: ClusterRecord) -> str:
-    """Return a text that identifies one revision of the cluster's state, as the Lua scripts do."""
+    """Return a text that identifies this exact version of the cluster's state.
+
+    The store's Lua scripts build the same text, so both sides can tell whether their copies match.
+    """
     numbers = f"{record.revision} {record.epoch}"
     return f"{record.generation} {numbers} {record.identity} {record.scheme}"
 
@@ -53,9 +62,10 @@ _decode_change = msgspec.json.Decoder(_RolloutChange).decode
 
 
 def rollout_change(before: Rollout | None, after: Rollout | None) -> str:
-    """Encode the difference between two states of a rollout as JSON.
+    """Encode as JSON how the progress of a node-by-node upgrade has changed.
 
-    Return "" if nothing has changed, or if nodes must receive the whole rollout.
+    Return "" if nothing has changed, or if the change cannot be given as a difference, so that the
+    new progress must be sent in full.
     """
     if before is None or after is None or before.id != after.id or before == after:
         return ""
@@ -97,8 +107,8 @@ def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
 def with_known(change: RecordChange, known: ClusterRecord | None) -> Broadcast:
     """Apply broadcast changes to the cluster state `known`; return a message with the result.
 
-    If the changes were made to another state than `known`, the result is `StoreUnverified`, which
-    makes the node read the store.
+    If the changes do not apply to `known`, as after a missed broadcast, the result is the message
+    `StoreUnverified`. It makes the node read the whole state from the store.
     """
     if known is None:
         return StoreUnverified()

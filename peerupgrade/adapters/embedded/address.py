@@ -1,7 +1,7 @@
 """Chooses the Unix socket or loopback port of the Redis server that peerupgrade starts itself.
 
-The socket is beside the data, because other short paths are in directories that are cleaned while
-the server runs: after a logout, or by age.
+The socket is in the server's data directory. Temporary directories would give shorter paths, but
+the system may clean them while the server runs, for example after a logout.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Address:
 
     @property
     def exists(self) -> bool:
-        """False if the socket was removed, so that no client can connect."""
+        """False if the server's Unix socket file was removed, so that no client can connect."""
         return self.socket_path is None or self.socket_path.exists()
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -86,7 +86,7 @@ def available_servers() -> list[ServerBinary]:
 
 
 def _usable(unusable: list[str]) -> Iterator[ServerBinary]:
-    """Yield the usable servers; append the others to ``unusable`` with the reason."""
+    """Yield the usable Redis or Valkey executables; add the others to `unusable`, with a reason."""
     seen: set[str] = set()
     for path in _candidates():
         real = os.path.realpath(path)

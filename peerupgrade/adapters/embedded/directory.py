@@ -49,7 +49,7 @@ class DirectoryLock:
         return cls(fd)
 
     def name_server(self, pid: int) -> None:
-        """Write the server's process id into the lock file."""
+        """Write the Redis server's process id into the lock file, for use in error messages."""
         _rewrite(self.fd, f"{os.getpid()} {pid}\n")
 
     def release(self) -> None:

@@ -202,7 +202,9 @@ class EmbeddedServer:
     async def ensure_running(self) -> bool:
         """Start the server unless it is running, and return True if it had to be started.
 
-        This raises the same errors as `start`.
+        Raises:
+            ConfigError, DiskError, ProgramError: The server cannot be started; `start` lists the
+                causes.
         """
         if self._process is not None and self._process.poll() is None:
             return False

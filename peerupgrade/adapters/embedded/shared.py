@@ -68,7 +68,10 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
 
 
 def hold_server(directory: Path) -> int:
-    """Return a file descriptor that keeps the shared server running as long as it is open."""
+    """Keep the local Redis server in `directory` running, even while no node uses it.
+
+    Return a file descriptor. The effect lasts until that descriptor is closed.
+    """
     fd = _open(directory / "users")
     fcntl.flock(fd, fcntl.LOCK_SH)
     return fd
@@ -97,7 +100,7 @@ def _has_server(directory: Path) -> bool:
 
 
 def _start_keeper(directory: Path, starting_fd: int) -> None:
-    """Start the background process that owns the shared server; wait until the server answers."""
+    """Start the background process that runs the shared Redis server; wait until Redis answers."""
     done = subprocess.run(
         [sys.executable, "-m", __name__, str(directory), str(starting_fd)],
         # So that the keeper finds the same packages, including the server in the wheel.
@@ -116,7 +119,10 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
 
 
 def _keep(directory: Path, starting_fd: int) -> None:
-    """Run the shared server in a background process, until no node uses it any longer."""
+    """Run the local nodes' shared Redis server, until no node uses it any longer.
+
+    This function is the body of a background process.
+    """
     if os.fork():
         os._exit(0)
     url_path = directory / "url"

@@ -41,13 +41,12 @@ class RedisBus:
         node_id: The name of the node. Without it, messages to a single node are not received.
         ping_s: The silence after which a PING is sent. It should exceed the interval of the
             master's heartbeats.
-        known: Returns the cluster record that the node has. Without it, a broadcast that has only
-            the changes of a record is received as `StoreUnverified`.
-        heard: Is called with each cluster record (the cluster's state) that is broadcast, before
-            the message is passed on.
+        known: Returns the node's copy of the cluster's state, to which broadcast changes are
+            applied. Without a copy, the receiver is told to read the store instead.
+        heard: Is called with each cluster state that is broadcast, before the message is passed on.
 
     Attributes:
-        failure: Why the channel of the cluster record is not subscribed now; None if it is.
+        failure: Why changes of the cluster's state are not being received now; None if they are.
         read: Decodes a message. The benchmark of rollouts replaces it with a cached function.
     """
 
@@ -80,8 +79,8 @@ class RedisBus:
         """Receive the cluster's broadcasts until cancelled, and reconnect when necessary.
 
         Args:
-            receive: The function to call with each message, and with `Subscribed` after each
-                subscription.
+            receive: The function to call with each message, and with a `Subscribed` message after
+                each new subscription, because broadcasts may have been missed before it.
             members: Whether to follow the changes of members instead of those of the cluster's own
                 state, such as its versions.
         """

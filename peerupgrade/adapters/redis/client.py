@@ -106,7 +106,10 @@ class StoreClient:
             line.post(*command)
 
     async def begin(self, doing: str) -> Shared:
-        """Return the connection for a request, opening it if necessary. Call `end` afterwards."""
+        """Return the connection for a request, opening it if necessary.
+
+        Call `end` after the request, to give the connection back.
+        """
         shared = self._shared
         self.pending += 1
         try:
@@ -121,7 +124,8 @@ class StoreClient:
     async def end(self, shared: Shared, doing: str, error: BaseException | None) -> None:
         """Give back the connection after a request, and drop it if `error` makes it unusable.
 
-        An error of the connection is raised again as an error that says what to do.
+        If `error` is a Redis or socket error, this raises a peerupgrade error in its place, which
+        names the attempt (`doing`) and says what to do.
         """
         shared.requests -= 1
         self.pending -= 1

@@ -64,10 +64,10 @@ class RedisLink:
     """Opens connections to the primary Redis server that holds a given key.
 
     Args:
-        store: The state that this link shares with other links to the store, or just the URL.
+        store: The store's URL, or an `Access` object through which several links share the URL.
         timeout_s: The limit for connecting, and for each reply.
         slot_key: The key. In a Redis Cluster, it decides which server is the right one.
-        server: A server of a Redis Cluster to connect to, wherever the key is.
+        server: A fixed server of a Redis Cluster to connect to, even if it does not hold the key.
     """
 
     def __init__(
@@ -111,7 +111,9 @@ class RedisLink:
     async def attach(self, line: L, timeout_s: float) -> L:
         """Connect an unconnected `Line` (a Redis connection) to the primary server, and return it.
 
-        This raises the same errors as `connect`.
+        Raises:
+            UnavailableError: No server can be used now.
+            ConfigError: A setting is wrong, for example the password.
         """
         url = self.url
         with redis_errors(url, "connect"):
@@ -142,7 +144,7 @@ class RedisLink:
     # --- Redis Cluster ----------------------------------------------------------------------------
 
     async def _find_slot_owner(self, timeout_s: float) -> Address:
-        """Find the Redis Cluster server that holds the key, by asking all known servers at once."""
+        """Find the Redis Cluster server that holds this link's key, by asking all known servers."""
         tasks = [asyncio.create_task(self._follow(a, timeout_s)) for a in self.url.hosts]
         first_error: Exception | None = None
         try:
@@ -157,7 +159,7 @@ class RedisLink:
         raise first_error
 
     async def _follow(self, address: Address, timeout_s: float) -> Address:
-        """Follow a Redis Cluster's redirections from one server to the one that holds the key."""
+        """Follow a Redis Cluster's redirections to the server that holds this link's key."""
         for _ in range(_REDIRECTIONS_MAX):
             with redis_errors(self.url.at(address), "connect"):
                 line = await self._dial(Line(timeout_s), address)
@@ -174,7 +176,9 @@ class RedisLink:
     async def ask_owner(self, line: Line, address: Address) -> Address:
         """Ask the Redis Cluster server at `address` which server holds this link's key.
 
-        This raises the same errors as `Line.ask`.
+        Raises:
+            ReplyError: The server replied with an error other than a redirection.
+            OSError, ProtocolError: The connection is lost.
         """
         try:
             await line.ask("EXISTS", self.slot_key)

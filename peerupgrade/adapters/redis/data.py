@@ -307,9 +307,9 @@ class RedisData:
 def _origin(origin: Origin) -> tuple[str, str, str, str]:
     """Convert a writing node's identity and acting version to arguments for the Lua scripts.
 
-    The scripts use them to refuse the write if either is outdated. The result has the node's name,
-    the number of its registration, the cluster's id, and the revision at which the acting version
-    last changed.
+    The scripts refuse the write if the node's membership or its acting version is outdated. The
+    four arguments are the node's name, the number that it got when it joined, the cluster's id, and
+    the number of the state change that set the acting version.
     """
     return (origin.id, str(origin.incarnation), origin.generation, str(origin.raised_revision))
 

@@ -27,7 +27,7 @@ class ReplyError(Exception):
 
     @property
     def may_be_elsewhere(self) -> bool:
-        """True if another server may be the right one now, so that connecting again can help."""
+        """True if the error suggests that the primary has changed, so reconnecting can help."""
         return _ELSEWHERE.search(str(self)) is not None
 
     @property

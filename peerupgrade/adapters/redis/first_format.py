@@ -20,7 +20,7 @@ _SCRIPT = Script("_clock", "_server", "first_format")
 async def convert_first_format(line: Line, keys: Keys) -> None:
     """Convert a cluster's state in Redis from the format of peerupgrade 0.1.0 to today's.
 
-    One script replaces all of it, so an interruption cannot leave it half converted.
+    One script replaces the whole state, so an interruption cannot leave it half converted.
 
     Raises:
         ServerRefusesError: A node of an older release still runs.

@@ -109,7 +109,7 @@ class Keys:
         return self._named(f"data:{collection}")
 
     def data(self, collection: str) -> tuple[str, ...]:
-        """Return the keys that Lua scripts need for a collection, in the order of `_data.lua`."""
+        """Return the Redis keys of a collection, in the order that the Lua scripts expect."""
         kinds = ("about", "expiry", "parked", "skipped")
         named = (self._named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)

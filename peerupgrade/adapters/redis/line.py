@@ -72,7 +72,8 @@ class Line(asyncio.Protocol):
     def begin(self, *command: Arg) -> asyncio.Future[Any]:
         """Send a Redis command at once, and return a future for its reply.
 
-        The caller need not await the future. The errors are those of `ask`.
+        The caller need not await the future. If the server replies with an error, the future fails
+        with `ReplyError`. A lost connection causes `OSError` or `ProtocolError`.
         """
         self._send(_pack(command))
         return self._expect_reply()
@@ -103,7 +104,9 @@ class Line(asyncio.Protocol):
     async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
         """Run a Lua script once and return its reply; send its source only if the server lacks it.
 
-        The errors are those of `ask`.
+        Raises:
+            ReplyError: The server replied with an error.
+            OSError, ProtocolError: The connection is lost.
         """
         try:
             try:
@@ -127,7 +130,9 @@ class Line(asyncio.Protocol):
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
         """Subscribe to pub/sub channels, and call `receive` with each of their messages.
 
-        The errors are those of `ask`.
+        Raises:
+            ReplyError: The server replied with an error.
+            OSError, ProtocolError: The connection is lost.
         """
         for channel in channels:
             self._receivers.setdefault(channel, []).append(receive)
@@ -210,7 +215,7 @@ class Line(asyncio.Protocol):
             self.lose(error)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Note that the connection has ended."""
+        """Fail all pending commands, because asyncio reports that the connection has ended."""
         self._closed.set()
         self.lose(exc or ConnectionResetError())
 

@@ -1,7 +1,8 @@
 """Takes, extends and releases the master's lock on one Redis or Valkey server.
 
-This is the part of Redlock that concerns a single server. `core/mastership/election.py` counts the
-votes, and says where our algorithm differs.
+This is the part of the Redlock algorithm that concerns a single server. The node that gets the lock
+on a majority of the servers becomes master. `core/mastership/election.py` counts the votes, and
+says where our algorithm differs.
 
 Theory of operation: a call never takes longer than `lock_timeout_s`, whatever the server does. A
 separate task opens the connection and continues after a call has timed out, so that the next call
@@ -49,7 +50,11 @@ _UPTIME_ERROR_S = 1.0  # servers report their uptime in whole seconds
 
 @dataclass(frozen=True, slots=True)
 class _Voter:
-    """A connection to a lock server, and the event loop time from which it may grant the lock."""
+    """A connection to a server that grants the master's lock, and when it may begin to do so.
+
+    `votes_at_s` is a time on the event loop's clock. A restarted server must wait until then,
+    because it may have forgotten a lock that it had granted.
+    """
 
     line: Line
     votes_at_s: float
@@ -173,7 +178,11 @@ class RedisLockServer:
 
 
 def _wait_before_voting_s(facts: ServerFacts, ttl_s: float) -> float:
-    """Return how long a restarted server must not grant the lock, as it may have forgotten one."""
+    """Return the seconds for which a restarted server must not grant the master's lock.
+
+    The server may have forgotten a lock that it granted before the restart, which must expire
+    first.
+    """
     if facts.appendonly and facts.appendfsync == "always":
         return 0.0
     return max(0.0, ttl_s + _UPTIME_ERROR_S - facts.uptime_s)

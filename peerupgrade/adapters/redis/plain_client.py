@@ -24,7 +24,9 @@ _CODES: Mapping[type[RedisError], str] = {NoPermissionError: "NOPERM", OutOfMemo
 
 @asynccontextmanager
 async def open_client(link: RedisLink) -> AsyncIterator[Redis]:
-    """Open a redis-py client for the store's primary server. Use it within `redis_errors`.
+    """Open a redis-py client for the store's primary server, for one `async with` block.
+
+    Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
 
     Raises:
         ReplyError: The server refused a command.

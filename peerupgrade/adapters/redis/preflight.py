@@ -47,7 +47,10 @@ class ServerProblem:
 
 
 async def preflight(line: Line) -> ServerFacts:
-    """Read a server's version, role and configuration. Call this within `redis_errors`."""
+    """Read a server's version, role and configuration.
+
+    Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
+    """
     text: str = await line.ask("INFO")
     info = dict(entry.split(":", 1) for entry in text.splitlines() if ":" in entry)
     valkey_version = info.get("valkey_version")
@@ -79,7 +82,7 @@ async def _appendfsync(line: Line) -> str:
 def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
     """List the settings by which a server can lose shared data without reporting an error.
 
-    A node logs these when it connects to a lock server.
+    A node logs them as it connects to each server that takes part in electing the master.
     """
     losses: list[ServerProblem] = []
     if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:

@@ -12,7 +12,8 @@ class Replicas:
     """How many replicas must confirm a write, and how long that may take.
 
     Attributes:
-        least: The number of replicas that must confirm. With 0 it is one, if there are any.
+        least: The number of replicas that must confirm. The value 0 means one replica if any is
+            connected, and otherwise none.
         wait_ms: The time that they have to confirm.
     """
 

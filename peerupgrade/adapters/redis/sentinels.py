@@ -52,12 +52,13 @@ class Sentinels:
         self._lines = WeakKeyDictionary[Line, _Primary]()
 
     async def attach(self, line: L, timeout_s: float) -> L:
-        """Connect an unconnected `Line` object to the primary that the Sentinels name.
+        """Connect `line`, a new Redis connection, to the primary that the Sentinels name.
 
         Raises:
             UnavailableError: There is no usable primary now.
             ConfigError: The Sentinels do not know the service.
-            ReplyError, OSError, ProtocolError: These are raised as in `dial`.
+            ReplyError: The primary refuses the connection.
+            OSError, ProtocolError: No connection could be made.
         """
         url, primary = self._url_of(), await self._find(timeout_s / 2)
         address = primary.address
@@ -84,12 +85,20 @@ class Sentinels:
         )
 
     async def find_primary(self, timeout_s: float) -> Address:
-        """Ask the Sentinels for the primary's address. The errors are those of `attach`."""
+        """Ask the Redis Sentinels for the address of the primary server.
+
+        Raises:
+            ConfigError: The Sentinels do not know the service.
+            ReplyError, OSError, ProtocolError: No Sentinel could be asked.
+        """
         return (await self._find(timeout_s)).address
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
-        """Watch the Sentinels during a block, and close connections to a primary they replace."""
+        """Watch the Redis Sentinels for failovers until the `async with` block ends.
+
+        When they replace the primary server, the connections to the old primary are closed.
+        """
         tasks = [asyncio.create_task(self._follow(host)) for host in self._url_of().hosts]
         try:
             yield
@@ -166,11 +175,13 @@ class Sentinels:
             return await self._ask(line)
 
     async def _ask(self, line: Line) -> _Primary:
-        """Ask one Sentinel for the primary's address, its epoch, and whether it is being replaced.
+        """Ask one Redis Sentinel which server is the primary, and whether it is being replaced.
 
-        The address comes from a second command, because the first is outdated during a failover.
+        The result includes Sentinel's epoch, a number that grows with each failover. The command
+        `SENTINEL MASTER` reports the epoch, but its address is outdated during a failover, so a
+        second command reads the address.
 
-        The epoch is asked for first: it may then be too old for the address, but never too new.
+        Because the epoch is read first, it may be older than the address, but never newer.
         """
         service = self._url_of().service
         state, address = line.begin_all(

@@ -5,8 +5,8 @@ identity of the server, the number of its replicas, the current cluster record, 
 depends on the status. Requests are never repeated: one without a reply returns `Failed`. The next
 request opens a new connection, which also finds the new primary after a failover.
 
-Writes that must survive a failover are followed by WAIT on the same connection. They have their own
-connection, and run one after the other.
+Writes that must survive a failover are followed by the command WAIT, which waits for the replicas.
+Such writes use a separate connection, and run one after the other.
 """
 
 from __future__ import annotations
@@ -158,19 +158,20 @@ class RedisStore:
     Args:
         link: Opens connections to the server.
         cluster: The name of the cluster.
-        min_replicas: The number of replicas that must confirm a durable write. With 0 it is one, if
-            there are any.
+        min_replicas: The number of replicas that must confirm a durable write. The value 0 means
+            one replica if any is connected, and otherwise none.
         timeout_s: The limit for each reply.
         wait_ms: The time that the replicas have to confirm.
-        servers: The shared connections, if this object handles a partition of the shared data. It
-            is None for the cluster's own store.
+        servers: The shared connections, if this object handles only one part of the split shared
+            data. It is None for the cluster's own store.
         converts: Whether to convert what an older release has stored.
 
     Attributes:
         client: The connection for broadcasts, and for requests about the cluster that do not wait
             for replicas.
-        known: The last cluster record that was read or broadcast.
-        newest: The cluster record that says where shared data is; None before the first reply.
+        known: The cluster's state as it was last read or broadcast.
+        newest: The cluster state with the latest information on where shared data is stored; None
+            before the first reply.
     """
 
     def __init__(
@@ -273,7 +274,8 @@ class RedisStore:
         """Return a named set of notes that nodes keep in the store, such as sent notifications.
 
         Raises:
-            UnavailableError, ConfigError: These are raised as in `history`.
+            UnavailableError: There was no reply.
+            ConfigError: The settings are wrong.
         """
         async with self.client.use(f"read the notes {book}") as line:
             notes: dict[str, str] = await line.ask(b"HGETALL", self._keys.notes(book))
@@ -283,7 +285,8 @@ class RedisStore:
         """Add or change entries in a named set of notes. An empty text removes an entry.
 
         Raises:
-            UnavailableError, ConfigError: These are raised as in `history`.
+            UnavailableError: There was no reply.
+            ConfigError: The settings are wrong.
         """
         kept = [part for entry in changes.items() if entry[1] for part in entry]
         gone = [key for key, text in changes.items() if not text]
@@ -313,9 +316,10 @@ class RedisStore:
     async def _run(
         self, line: Line, request: Request
     ) -> tuple[Sequence[Any], ClusterRecord | None]:
-        """Run a request's Lua script; return its raw answer and the known cluster state.
+        """Run a request's Lua script; return its raw answer and our copy of the cluster's state.
 
-        The answer omits the cluster's state if it equals the known one.
+        The copy is the one from before the request. The script omits the state from its answer if
+        it equals that copy.
         """
         keys = self._keys
         names, script = list(self._control_keys), _SCRIPTS[type(request)]
@@ -464,9 +468,10 @@ def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
 
 
 def _view(raw: Sequence[Any], known: ClusterRecord | None) -> tuple[View, Mapping[str, str]]:
-    """Extract the cluster's state from a script's answer, both as a `View` and as raw fields.
+    """Extract the cluster's state from a Lua script's answer; return it parsed and as raw fields.
 
-    If the answer omits the state, that state equals `known`, and no fields are returned.
+    The script omits the state if it equals `known`, the caller's copy. The result then has `known`,
+    and no raw fields.
     """
     _, identity, _, stored, *_ = raw
     if isinstance(stored, str):  # instead of its fields

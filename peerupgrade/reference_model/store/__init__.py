@@ -86,7 +86,7 @@ def execute(
 
 
 def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
-    """Return the store's whole state, after removing expired documents from its counts."""
+    """Return the store's whole state. Expired documents are purged first, to correct the counts."""
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))

@@ -35,7 +35,8 @@ _SEEDS = 6  # some may be unreachable
 def seeds(tx: Transaction, request: FindSeeds) -> Reply:
     """Return the gossip addresses of a few other members, for a node that has just joined.
 
-    Addresses that a copied store has brought from another cluster are left out.
+    If the store's contents were copied from another cluster, the addresses of that cluster's nodes
+    are left out.
     """
     since_ms = tx.state.unverified_since_ms
     members = [member for member in tx.state.members.values() if member.gossips_here(since_ms)]
@@ -204,10 +205,10 @@ def report(tx: Transaction, request: Report) -> Reply:
 
 
 def _reported_membership(known: Member, request: Report) -> MembershipState:
-    """Return the membership state to store for a member's report.
+    """Return the state (such as serving or away) to store for a member that has sent a report.
 
-    A member that reports new versions is on standby, and so may not serve, until it is admitted
-    with them (R31).
+    Usually that is the reported state. But a serving member whose installed or lowest supported
+    version has changed is put on standby: it may not serve until it is admitted again (R31).
     """
     same = (request.installed, request.lowest) == (known.installed, known.lowest)
     stands_by = request.membership is MembershipState.SERVING and not same
@@ -215,7 +216,10 @@ def _reported_membership(known: Member, request: Report) -> MembershipState:
 
 
 def _is_unchanged(member: Member, known: Member) -> bool:
-    """True if a report changes nothing about a member but its lease and sequence number."""
+    """True if a member's new report only renews its lease, and says nothing else that is new.
+
+    The report's sequence number is ignored.
+    """
     if not same_text(member.installed, known.installed):
         return False
     return member == replace(known, lease_until_ms=member.lease_until_ms, number=member.number)
@@ -246,7 +250,7 @@ def leave(tx: Transaction, request: Leave) -> Reply:
 
 
 def exclude(tx: Transaction, request: Exclude) -> Reply:
-    """Remove an unreachable member."""
+    """Remove a member by force, so that the cluster no longer waits for it."""
     state, record = tx.state, tx.state.record
     if record is None:
         return Unverified(tx.view)
@@ -292,7 +296,11 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
 
 
 def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
-    """Return the rule that forbids excluding a member that may still run; "" if none does."""
+    """Return why a member that may still run cannot be removed by force, or "" if it can.
+
+    The result is the name of the violated rule. Removal is safe only once the member's lease has
+    ended.
+    """
     if known.lease_ms == 0:
         return Rule.MAY_BE_ALIVE
     if request.token and known.lease_until_ms != request.lease_until_ms:  # mutant: R2e

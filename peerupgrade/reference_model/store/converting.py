@@ -6,14 +6,16 @@ if it still has the format and stamp (a number that changes with each write) wit
 (R28). So each document is converted exactly once, and concurrent writes of the application are
 kept.
 
-The checkpoint advances in the same transaction that writes the share it covers, so it is never
-ahead of the work. It only tells where to continue. Whether everything is converted is known from
-the counters, which every write maintains, and from a scan by the master (`audit`). If the scan and
-the counters disagree, the scan is right: within one server process, no older document can appear
-behind it (R8). So a complete pass without any older document corrects the counters, and so does an
-audit that finds one. For the same reason, several masters can share one audit, each continuing
-where the last one stopped, provided that it began after all members had confirmed the acting
-version.
+The saved position of the conversion advances in the transaction that writes a share, so it is never
+ahead of the work. That position only says where to continue. Whether everything is converted is
+known from the counters, which every write maintains, and from a final scan by the master, the
+audit.
+
+If a scan and the counters disagree, the scan is right. The store refuses new writes in older
+formats (R8), so no older document can appear in the part that was already scanned, unless the
+server process changes. A complete pass without any older document therefore corrects the counters,
+and so does an audit that finds one. For the same reason, a new master can continue its
+predecessor's audit, if that audit began after all members had confirmed the acting version.
 """
 
 from __future__ import annotations
@@ -80,8 +82,8 @@ def convert(tx: Transaction, request: Convert) -> Reply:
 def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int) -> Checkpoint:
     """Return the progress from which a conversion of documents to a new format continues.
 
-    The conversion starts over whenever the acting version has changed, and its scan cursor is valid
-    for one server process only.
+    The conversion starts over whenever the acting version has changed, and its scan returns to the
+    first document if the store's server process was replaced.
     """
     if known is None or known.raised_revision != raised_revision:
         return Checkpoint(raised_revision, tx.identity, started_at_ms=tx.now_ms)
@@ -121,7 +123,11 @@ def _write_converted(
 
 
 def _is_processed(collection: CollectionState, result: Conversion) -> bool:
-    """True unless a document's conversion failed, and the list of failures had no room for it."""
+    """Return whether the conversion may move past a document without losing track of it.
+
+    The result is False only if the document failed to convert, has not changed since, and is
+    missing from the list of failures because that list was full.
+    """
     return (
         not result.error
         or result.key in collection.parked
@@ -130,7 +136,11 @@ def _is_processed(collection: CollectionState, result: Conversion) -> bool:
 
 
 def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Convert) -> Checkpoint:
-    """Return the progress of a conversion after the batch that was just written."""
+    """Return the position from which a conversion of documents continues after a batch.
+
+    At the end of the collection, the scan starts over. If it has found no document in an older
+    format, the collection's counters are corrected accordingly.
+    """
     if request.share_end != "0":
         return replace(checkpoint, cursor=request.share_end)
     if not checkpoint.older:  # a complete pass has found no older document
@@ -202,7 +212,7 @@ def audit(tx: Transaction, request: Audit) -> Reply:
 
 
 def resolve(tx: Transaction, request: Resolve) -> Reply:
-    """Apply an operator's decision about documents that could not be converted."""
+    """Retry, skip or delete documents that could not be converted, as an operator has decided."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
         return Unverified(tx.view)

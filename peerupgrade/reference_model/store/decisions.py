@@ -80,7 +80,11 @@ def write_command(
 
 
 def _drawn_gap(token: str) -> int:
-    """Derive a small pseudo-random number from a master's token, as `claim.lua` does."""
+    """Derive a small pseudo-random number from the random token that identifies a master.
+
+    It is added to the new master's sequence number, so that two servers are unlikely to give out
+    the same one. The script `claim.lua` uses the same formula.
+    """
     drawn = 0
     for byte in token.encode():
         drawn = (31 * drawn + byte) % _DRAWN_GAPS
@@ -88,11 +92,12 @@ def _drawn_gap(token: str) -> int:
 
 
 def claim(tx: Transaction, request: Claim) -> Reply:
-    """Make the holder of the lock master, and give it the next epoch (the number of a master).
+    """Make the node that holds the election lock the master, and give it a new, higher number.
 
-    The epoch is a fencing token: the store refuses decisions with any older one (R1). Until the
-    store has been checked for lost writes, another server may be in use as the store, too, and
-    assign epochs, maybe at the same moment. So a gap is added that depends on the random token.
+    That number, the epoch, is a fencing token: the store refuses decisions that carry an older one
+    (R1). Just after a failover, the old and the new server may both be assigning epochs. So until
+    the store has been checked for lost writes, a pseudo-random amount is added, which makes equal
+    epochs unlikely.
     """
     state, record = tx.state, tx.state.record
     if record is None or (tx.identity not in (record.identity, state.unverified_identity)):
@@ -112,7 +117,11 @@ def claim(tx: Transaction, request: Claim) -> Reply:
 
 
 def commit(tx: Transaction, request: Commit) -> Reply:
-    """Write a master's decision, unless the cluster or its members have changed in the meantime."""
+    """Store the master's new state of the cluster, unless its basis has changed meanwhile.
+
+    The write is refused if the cluster's state or its members have changed since the master read
+    them.
+    """
     state, record = tx.state, tx.state.record
     if record is None or record.generation != request.record.generation:
         return Unverified(tx.view)
@@ -153,7 +162,10 @@ def commit(tx: Transaction, request: Commit) -> Reply:
 
 
 def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -> str:
-    """Return the rule that forbids this change of the acting version; "" if none does."""
+    """Return the name of the rule that forbids a change of the acting version, or else "".
+
+    `record` is the cluster's state before the change, and `new` is the state after it.
+    """
     downgrades = new.downgrades != record.downgrades
     if new.acting_order < record.acting_order:  # mutant: R3
         return Rule.ACTING_LOWER

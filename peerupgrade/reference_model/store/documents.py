@@ -6,20 +6,21 @@ is refused once either is outdated (R8), so the origin works as a fencing token.
 has confirmed an acting version, no document in an older format can appear any more, not even from a
 delayed write. Conversions rely on that.
 
-A write is not refused because the store is unverified. Lost writes are always the latest ones, so
-the remaining state existed at some time, and the write is checked against it. Before anything else
-is converted, the store is verified and every member confirms again (see `converting`). Refusing
-writes would only stop applications for a whole quarantine.
+Writes are accepted even while the store is being checked for lost writes. Lost writes are always
+the latest ones, so the remaining state existed at some time, and the write is checked against it.
+Nothing more is converted until that check has ended and every member has confirmed the acting
+version again. Refusing writes would only stop applications during the check.
 
 Before the acting version is lowered (`Downgrade`), writes in formats that the older version cannot
-read are refused. Writes that are delayed until after the downgrade are refused by R8. In a
-`Probation`, newer formats are refused, too.
+read are refused. Writes that are delayed until after the downgrade are refused because their acting
+version is outdated. Newer formats are also refused while a release is only being tried out
+(`Probation`).
 
 An expired document counts as deleted, whether or not it has been removed yet. Every write removes a
 few expired documents, so the counters remain nearly exact.
 
-While documents are moved to this partition, deleted and expired ones are kept: they prove that a
-copy which arrives later is outdated (see `moving`).
+While documents are moved between the parts of the split shared data, the receiving part keeps
+deleted and expired ones. They prove that a copy which arrives later is outdated.
 """
 
 from __future__ import annotations
@@ -50,9 +51,10 @@ _STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
 
 
 def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
-    """Return the refusal for a writer whose membership or acting version is outdated (R8).
+    """Return the reply that refuses a write of shared data by an outdated node, or else None.
 
-    The result is None if the write may proceed.
+    A node is outdated if its membership has ended, or if the acting version has changed since the
+    node prepared the write (R8).
     """
     record, is_partition = tx.state.record, tx.state.writers is not None
     if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38

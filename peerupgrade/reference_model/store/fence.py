@@ -5,12 +5,14 @@ on another server. It has a copy of the record, and of the incarnation (registra
 member that writes there. That copy is its fence: the rules for writes and conversions are applied
 to it (R8, R13).
 
-Nodes renew the fence whenever it refuses them, and the master after each change of the record.
-Each first reads the server process of the partition, then the cluster's store, and then sends what
-it has found. So a partition that has lost writes refuses all others until it gets a record that is
-at least as new as anything that it has lost (R38). A message that arrives late changes nothing.
+A node updates the fence whenever the partition refuses its write, and the master does so after each
+change of the record. The sender first reads the id of the partition's server process, then reads
+the cluster's store, and sends both results to the partition. A partition that may have lost writes
+has a new id, and refuses all writes until an update names that id. Such an update is at least as
+new as anything that was lost (R38). An update that arrives late changes nothing.
 
-An exclusion changes the record, too. Then each partition forgets the members that it knew before.
+When a member is removed by force, the record changes, and each partition forgets the writers that
+it knew.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from peerupgrade.reference_model.store.state import KnownWriter, Transaction
 
 
 def read_member(tx: Transaction, request: ReadMember) -> MemberRead:
-    """Read the cluster's state and the number of a member's registration.
+    """Read the cluster's state, and the number that a member got when it last joined.
 
     The caller passes both on to a partition (a part of the shared data, perhaps on another server),
     which checks the member's writes against them.
@@ -34,10 +36,11 @@ def read_member(tx: Transaction, request: ReadMember) -> MemberRead:
 
 
 def fence(tx: Transaction, request: Fence) -> Reply:
-    """Update a partition's copy of the cluster's state and of one writer's membership.
+    """Tell a partition the cluster's current state, and whether one node may write.
 
-    A partition is a part of the shared data, perhaps on another server. Its copy is the "fence" by
-    which it refuses outdated writes.
+    A partition is a part of the shared data, perhaps on another server. It cannot read the
+    cluster's store, so it keeps a copy of these facts, called its fence. By that copy it refuses
+    writes from former members, and writes at an outdated acting version.
     """
     state, known, record = tx.state, tx.state.record, request.record
     if request.identity != tx.identity:  # mutant: R38 failover

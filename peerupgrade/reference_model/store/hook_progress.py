@@ -1,9 +1,9 @@
 """Requests to save the progress of hooks: the application's once-per-upgrade functions.
 
-Theory of operation: a hook is application code, so its effects elsewhere cannot be fenced. But only
-the newest mastership can save a checkpoint or report success (R1), only while the hook is due
-(R13), and never again after it has succeeded. So a superseded master is stopped at its next save,
-and the new master continues from the last checkpoint.
+Theory of operation: a hook is application code, so the store cannot keep a former master's hook
+from changing other systems. But only the newest master can save a checkpoint or report success
+(R1), only while the hook is due (R13), and never again after it has succeeded. So a superseded
+master is stopped at its next save, and the new master continues from the last checkpoint.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The master's lock on one server, in memory: one instance of Redlock."""
+"""The lock that elects the master, on one in-memory server. Redlock combines several such locks."""
 
 from __future__ import annotations
 

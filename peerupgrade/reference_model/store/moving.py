@@ -1,8 +1,9 @@
 """Requests that move documents when shared data is split into a new number of partitions.
 
-Theory of operation: a copy is ignored if the partition knows the key already. So it may arrive
-twice, late, or after newer writes, and several nodes can move the same documents. That requires
-that a partition forgets no key before the move is over (R39); see `documents`.
+Theory of operation: a partition, which is one part of the shared data, ignores a copied document
+whose key it already knows. So a copy may arrive twice, late, or after newer writes, and several
+nodes can move the same documents. That requires that a partition forgets no key before the move is
+over, not even that of a deleted document (R39).
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from peerupgrade.reference_model.store.state import DELETED, CollectionState, Tr
 def import_documents(tx: Transaction, request: Import) -> Reply:
     """Copy documents into their new partition while the shared data is being split anew.
 
-    A partition is one part of that data. It ignores a copy whose key it already has.
+    A partition is one of the parts into which that data is split across servers. It ignores a
+    copied document whose key it already has.
     """
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # it may have lost writes (R38)
@@ -30,7 +32,10 @@ def import_documents(tx: Transaction, request: Import) -> Reply:
 
 
 def remove(tx: Transaction, request: Remove) -> Removed:
-    """Remove documents from their old part of the shared data, once copied to the new one."""
+    """Delete documents from the partition that held them, after they were copied to another.
+
+    A partition is one of the parts into which the shared data is split across servers.
+    """
     collection = tx.state.collections.get(request.collection, CollectionState())
     for key in request.keys:
         collection.drop(key)

@@ -62,8 +62,9 @@ def _would_leave_members_behind(
 ) -> bool:
     """True if restoring the cluster state that a node has saved would lock out a current member.
 
-    Such a member fits the store's present state, but its release is too old for the saved acting
-    version, or its peerupgrade is too old for the saved protocol level.
+    Such a member fits the store's present state, but not the saved one. Either its release is older
+    than the saved acting version, or its peerupgrade is too old for the protocol that the saved
+    state requires.
     """
     acting, members = persisted.acting, tx.state.members.values()
     # mutant: R36f
@@ -125,8 +126,9 @@ def _attached_member(tx: Transaction, member: Member, known: Member | None) -> M
 def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) -> None:
     """Restore the cluster's state from a node's saved copy, after the store has lost it (R17).
 
-    The store is empty, or has only a new cluster without an acting version. It is not trusted until
-    the other members have had time to bring their copies.
+    The store is empty, or has only a new cluster without an acting version. The restored state is
+    not trusted until the other members have had time to send their own saved copies, which may be
+    newer.
     """
     state = tx.state
     tx.remove_all_members()
@@ -142,7 +144,10 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
 
 
 def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) -> None:
-    """Note that the store may have lost writes, unless that is known for this server process."""
+    """Mark the store as one that may have lost writes, and start its wait for the members' states.
+
+    Nothing happens if that wait has already begun on this server process.
+    """
     if tx.state.unverified_identity != tx.identity or record.identity == tx.identity:
         tx.begin_quarantine(request.quarantine_ms)
         tx.add_history(
@@ -153,8 +158,8 @@ def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) ->
 def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> None:
     """Merge the cluster state that a node has saved into the store's, which may have lost writes.
 
-    Versions and counters are never lowered, except by a downgrade that one of the two has recorded
-    (R17).
+    Versions and counters are never lowered, except by a downgrade that one of the two states has
+    recorded (R17).
     """
     record = tx.state.record
     assert record is not None

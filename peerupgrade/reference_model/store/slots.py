@@ -1,10 +1,10 @@
 """Slots: permissions to take a member down (R29).
 
 Whoever takes a member down requests its slot first and returns it afterwards. The slot can be
-returned only once the member has been away, or it or its program was restarted, and is up again.
-What it reported before that proves nothing. So neither a second orchestrator nor the successor of a
-crashed one can take another member down in the meantime. Slots do not expire, because time alone
-does not bring a member up.
+returned only after the member has really been down or restarted, and is up again. A healthy report
+from before that proves nothing. So neither a second orchestrator nor the successor of a crashed one
+can take another member down in the meantime. Slots do not expire, because time alone does not bring
+a member up.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
-    """Grant permission to take members down, unless too many would be down then."""
+    """Grant permission to take members out of service, unless too many would then be out."""
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted
@@ -49,7 +49,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
 
 
 def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
-    """Take back the permission to take members down, once they are up again."""
+    """End a permission to take members out of service, once those members are up again."""
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted

@@ -48,12 +48,13 @@ class Checkpoint(Struct, frozen=True):
     """Progress of the conversion of one collection.
 
     Attributes:
-        raised_revision: The revision of the cluster's state at which the acting version rose, which
-            identifies the upgrade that the conversion belongs to.
-        identity: The server process, because cursors are valid only there.
+        raised_revision: Identifies the upgrade that the conversion belongs to, by the number of the
+            state change in which the acting version rose.
+        identity: The store's server process, because `cursor` is valid only there.
         cursor: Where the next batch begins.
         older: Whether the current pass has found a document in an older format.
-        converter, incarnation: The node that takes the batches, and its registration.
+        converter, incarnation: The name of the node that converts the documents, and the number
+            that it got when it joined.
         until_ms: Until this time, no other node gets a batch.
     """
 
@@ -71,7 +72,8 @@ class Checkpoint(Struct, frozen=True):
 class Pass(Struct, frozen=True):
     """Progress of a scan for documents in older formats.
 
-    It is valid for one rise of the acting version, and on one server process.
+    The scan starts over if the acting version changes, or if the store's server process is
+    replaced.
     """
 
     raised_revision: int
@@ -124,7 +126,7 @@ class CollectionState:
         self.count(document.format, 1)
 
     def drop(self, key: str) -> StoredDocument | None:
-        """Delete and return a document, and update the counters and the list of failures."""
+        """Delete and return a document, and update the format counts and the failed conversions."""
         self.parked.pop(key, None)
         document = self.documents.pop(key, None)
         if document is not None:
@@ -132,7 +134,7 @@ class CollectionState:
         return document
 
     def view(self) -> CollectionView:
-        """Return the collection's counters and failures, without its documents."""
+        """Return a summary of the collection: its document counts and its failed conversions."""
         at = self.checkpoint
         return CollectionView(
             counts=dict(self.counts),
@@ -148,9 +150,10 @@ class KnownWriter(Struct, frozen=True):
     """What one part (partition) of the split shared data knows about a member that writes to it.
 
     Attributes:
-        incarnation: The number of the member's registration that may write; 0 if none may.
-        as_of: When this was read from the cluster's store: the store's era, which grows with each
-            recovery, and the revision of its list of members.
+        incarnation: The number that the member got when it last joined. Writes must carry this
+            number; 0 means that the member may not write.
+        as_of: How recent this knowledge is, as two counters of the cluster's store. The first grows
+            with each recovery from lost writes, and the second with each change of the members.
     """
 
     incarnation: int
@@ -162,8 +165,8 @@ class StoreState:
     """Everything that the in-memory store holds about one cluster.
 
     Attributes:
-        writers: The members that may write. It is set only in a partition of the shared data, which
-            has no `members`; see `fence`.
+        writers: The members that may write. It is set only if this store holds one part of the
+            split shared data. Such a store has no `members` of its own to check writes against.
     """
 
     record: ClusterRecord | None = None
@@ -186,7 +189,10 @@ class StoreState:
     refused_commit: RefusedCommit | None = None
 
     def incarnation_of(self, node_id: str) -> int:
-        """Return the number of the registration under which a node may write; 0 if it may not."""
+        """Return the number that a node got when it joined, or 0 if it may not write.
+
+        Each write of shared data must carry that number.
+        """
         if self.writers is not None:
             writer = self.writers.get(node_id)
             return writer.incarnation if writer is not None else 0
@@ -220,7 +226,7 @@ class Transaction:
 
     @property
     def view(self) -> View:
-        """The current cluster record and the server's identity, as most replies contain them."""
+        """The cluster's state and the id of the server process, which most replies contain."""
         record, state = self.state.record, self.state
         unverified = record is not None and record.identity != self.identity
         verification = (
@@ -232,7 +238,7 @@ class Transaction:
 
     @property
     def layout(self) -> int:
-        """The number of the current way of splitting shared data across servers.
+        """A counter that grows whenever the shared data is split differently across servers.
 
         It is odd during a change of that split, while no writes are accepted (R39).
         """
@@ -240,7 +246,10 @@ class Transaction:
 
     @property
     def receives_documents(self) -> bool:
-        """True while this part of the shared data receives documents, as the data is split anew."""
+        """True if this store holds a part of the shared data, and documents are being moved to it.
+
+        Documents are moved while the number of parts into which the data is split is changed.
+        """
         record = self.state.record
         return self.state.writers is not None and record is not None and record.is_moving
 
@@ -256,7 +265,10 @@ class Transaction:
         return record is None or epoch != record.epoch or token != self.state.master_token
 
     def untrusted_reply(self, request: TakeSlot | ReturnSlot | Exclude) -> Reply | None:
-        """Return a refusal if the store may have lost writes, or a replaced master is asking."""
+        """Return the reply that refuses a request which is not safe now, or None if it may proceed.
+
+        A request is refused if the store may have lost writes, or if it comes from a former master.
+        """
         record = self.state.record
         if record is None or record.identity != self.identity:  # mutant: R16f
             return Unverified(self.view)  # the store may have lost writes (R16)
@@ -266,19 +278,30 @@ class Transaction:
 
     @property
     def is_quarantined(self) -> bool:
-        """True while members still get time to restore a store that may have lost writes."""
+        """True while a store that may have lost writes waits for the members' saved states.
+
+        This waiting period, the quarantine, gives the members time to restore what was lost. The
+        result is also True if the period has not begun yet.
+        """
         began = self.state.unverified_identity == self.identity
         return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
 
     def write(self, record: ClusterRecord, kind: str, by: str, inputs: str = "") -> None:
-        """Store the cluster's new state, add the change to the history, and broadcast it."""
+        """Store the cluster's new state, add the change to the history, and broadcast it.
+
+        In the history, `kind` names the change, `by` its author, and `inputs` the reason for it.
+        """
         before = self.state.record
         self.state.record = record
         self.add_history(kind, by, inputs, before)
         self.broadcasts.append(RecordChanged(record))
 
     def add_history(self, kind: str, by: str, inputs: str, before: ClusterRecord | None) -> None:
-        """Add an entry to the history."""
+        """Add an entry about the latest change of the cluster's state to its history.
+
+        `kind` names the change, `by` its author, and `inputs` the reason for it. `before` is the
+        state before the change.
+        """
         record = self.state.record
         assert record is not None
         self.state.history.append(
@@ -303,7 +326,11 @@ class Transaction:
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 
     def health_since_ms(self, known: Member, health: Health | None) -> int:
-        """Return since when a member has had this state of health, ignoring changed notes."""
+        """Return the time since which a member's program has been in the state of `health`.
+
+        That is the present time if the state, such as healthy, differs from the stored one in
+        `known`. A change of only the accompanying text does not count.
+        """
         before, now = known.health, health
         same = (before and before.state) == (now and now.state)
         return known.health_since_ms if same else self.now_ms
@@ -311,8 +338,9 @@ class Transaction:
     def put_member(self, member: Member) -> None:
         """Write a member and notify the master.
 
-        If the member went down or restarted while there was a permission to take it down (a slot),
-        the slot notes that. Only then can the slot be returned (R29).
+        A script or a rollout may hold a permission to take this member down. If the member has now
+        gone down or restarted, that is noted on the permission, which can be given back only
+        afterwards (R29).
         """
         known = self.state.members.get(member.id)
         self.state.members[member.id] = member
@@ -323,7 +351,7 @@ class Transaction:
         self._member_changed(member.id, member)
 
     def replace_member(self, known: Member | None, member: Member) -> None:
-        """Write a member, and notify an earlier process that was registered under its name."""
+        """Store a member. If it replaces another process of the same name, notify that process."""
         self.put_member(member)
         if known is not None and known.token != member.token:
             self.broadcasts.append(MemberReplaced(known.id, known.incarnation))
@@ -343,16 +371,20 @@ class Transaction:
         self.broadcasts.append(MemberChanged(node_id, member, self.state.members_revision))
 
     def skip_forgotten_numbers(self, known: int, record: ClusterRecord) -> int:
-        """Return a number for a new master or registration, above any that was lost (R30).
+        """Return a counter value that is higher than any that the store may have lost (R30).
 
-        The store's clock provides one number for each millisecond of the cluster's life. If the
-        clock was set back, a fixed gap is added instead.
+        The counters number the masters and the joining nodes, and must never repeat a value. The
+        result is the cluster's age in milliseconds. If that does not exceed `known`, the highest
+        value still stored, the result is `known` plus a fixed gap.
         """
         age_ms = self.now_ms - record.created_at_ms
         return age_ms if age_ms > known else known + _NUMBER_GAP
 
     def keep_scheme(self, scheme: str) -> None:
-        """Store a node's version scheme for the cluster if its list of versions is longer (R35)."""
+        """Adopt a node's ordered list of versions for the cluster, if it is the longer list (R35).
+
+        This matters only in clusters that order their versions by a list, to which releases append.
+        """
         record = self.state.record
         if record is not None:
             self.state.record = replace(record, scheme=latest_scheme(record.scheme, scheme))
@@ -360,7 +392,8 @@ class Transaction:
     def begin_quarantine(self, quarantine_ms: int) -> None:
         """Note that the store may have lost writes, and give the members time to restore its state.
 
-        No node is admitted and no version rises until a master has verified the store (R16).
+        No node is admitted and no version rises until a master has confirmed that the members have
+        checked the store (R16).
         """
         state = self.state
         assert state.record is not None
@@ -377,7 +410,7 @@ class Transaction:
 
 
 def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
-    """Return the whole state as one value."""
+    """Return the cluster's whole state in the store, with its members, as one `Snapshot`."""
     return Snapshot(
         record=state.record,
         members=dict(state.members),

@@ -81,12 +81,12 @@ class Application:
         upgrade_checks: The measurements by which an upgrade of this node is judged.
         collections: The collections of shared data, by name.
         latency: The latency of the application's own requests for shared data.
-        guards: The guarded operations in progress.
+        guards: The running requests and jobs, each of which keeps one version.
         measured: The node's metrics.
         look_up: Returns an error for each of the agent's commands that could not run in an upgrade
             to the given version.
         lowest_supported_by: Asks an agent's command for the oldest version that a release supports.
-        output: Returns lines that the agent's program and steps have printed; see `NodeView`.
+        output: Returns lines that the agent's program and upgrade steps have printed.
     """
 
     def __init__(
@@ -118,10 +118,10 @@ _CHANGE_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
 
 
 class ApplicationRunner:
-    """Runs the application's callbacks when the node's decision logic asks, and reports results.
+    """Runs the application's callbacks on behalf of the node's decision logic.
 
-    `feed` gives that logic a result, and `spawn` starts a task that ends with the node. The
-    progress of hooks (functions that run once per upgrade) is saved in `store`.
+    `feed` passes each callback's result back to that logic, and `spawn` starts a task that ends
+    with the node. The progress of hooks (functions that run once per upgrade) is saved in `store`.
     """
 
     def __init__(

@@ -69,7 +69,7 @@ class _Watch:
             self._thread.start()
 
     def end(self, where: _Where) -> None:
-        """Note that a callback has ended."""
+        """Stop watching an event loop for blocking on behalf of a callback, which has ended."""
         self._running[where] -= 1
         if not self._running[where]:
             del self._running[where]

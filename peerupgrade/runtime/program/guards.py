@@ -1,9 +1,9 @@
 """Tracks guarded operations (requests and jobs that keep one version), and caches gate answers.
 
-An application pays for this code on every request. Nearly always the node is *steady*: it operates,
-and nothing is about to change that. After each input the node publishes that fact as a `Steady`, so
-a request or a gate only has to look at one object. In every other state it takes the longer way
-through the node's membership, which gives the same results.
+An application pays for this code on every request. Nearly always the node is *steady*: it serves,
+and nothing is about to change that. The node caches that fact in a `Steady` object, so a request or
+a gate only has to look at that object. In every other state, they examine the node's full state,
+which is slower but gives the same results.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ _ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
 
 
 class Gates(dict[str, bool]):
-    """A cache of the answers of `is_active`, by version, for one version that a node behaves as.
+    """A cache of the results of `is_active`, keyed by the version that was asked for.
 
-    Each answer is computed on first use.
+    The cache is valid only while the node keeps behaving as the same version. Each result is
+    computed on first use.
     """
 
     def __init__(self, behaviour: Behaviour, parse: Callable[[str], Version]) -> None:
@@ -40,11 +41,12 @@ class Gates(dict[str, bool]):
 
 @dataclass(slots=True)
 class Steady:
-    """The state of a node that operates normally, cached so that requests can check it cheaply.
+    """The state of a node that serves normally, cached so that requests can check it cheaply.
 
     Attributes:
         process: The process in which the node runs. A forked process must not trust this state.
-        until_s: The end of the node's lease, on its own clock. No operation may begin afterwards.
+        until_s: The end of the node's lease, on its own clock. No request or job may begin
+            afterwards.
     """
 
     gates: Gates
@@ -60,8 +62,8 @@ class Operation:
 
     Attributes:
         guards: Where the operation is counted; None once it has ended.
-        gates: The cached answers of `is_active`; None if the node was not steady when the operation
-            began.
+        gates: The cached answers of `is_active`; None if the node was not serving normally when the
+            operation began.
         outer: The operation that was current when this one began.
     """
 
@@ -94,7 +96,7 @@ class Guards:
         loop: The node's event loop. Operations can also run in other threads.
 
     Attributes:
-        steady: The node's state while it operates normally; otherwise None.
+        steady: A cached summary of the node's state while it serves normally; otherwise None.
         now_s: Reads the node's clock.
     """
 
@@ -118,10 +120,10 @@ class Guards:
         return len(self._operations)
 
     def begin_if_steady(self, name: str) -> Operation | None:
-        """Begin a request or job that keeps one version, quickly, if the node runs normally.
+        """Begin a request or job that keeps one version, on the fast path for a serving node.
 
-        Return None if the node is in any other state, or inside another such operation. The caller
-        must then take the slow path through the node.
+        Return None if the node is not serving normally, or if the caller is already inside such a
+        request or job. The caller must then use the node's slower, general method.
         """
         steady, outer, now_s = self.steady, current_operation(), self.now_s()
         if steady is None or now_s >= steady.until_s or steady.process != KNOWN_PROCESS_ID[0]:
@@ -184,7 +186,10 @@ class Guards:
             self._waiters -= 1
 
     def oldest(self, keep: Behaviour | None, node: str) -> str:
-        """Describe the oldest running request or job not at version `keep`, or return ""."""
+        """Describe the oldest running request or job that uses a version other than `keep`.
+
+        Return "" if there is none. If `keep` is None, all running requests and jobs count.
+        """
         for operation in tuple(self._operations):
             if operation.behaviour != keep:
                 age_s = self.now_s() - operation.began_s

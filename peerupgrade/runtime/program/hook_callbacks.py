@@ -57,14 +57,17 @@ _LET_IT_FAIL = "do not catch this error: the hook runs again from its last saved
 
 
 class StepContext(OldStepContext):
-    """The argument of a function that is registered with `Node.before` or `Node.migration`.
+    """The argument of a hook: a function that the master runs once in an upgrade.
+
+    Hooks are registered with `Node.before` or `Node.migration`.
 
     Attributes:
         version: The version that the hook was registered for.
         name: The name of the hook.
         epoch: A number that grows with each new master. Another system can use it as a fencing
             token: if it keeps the highest epoch, it can refuse a master that was replaced.
-        checkpoint: The last checkpoint that any master has saved; None on the first run.
+        checkpoint: The progress that the hook last passed to `save`, on any master; None on the
+            first run.
     """
 
     def __init__(self, progress: HookRecorder) -> None:
@@ -76,7 +79,9 @@ class StepContext(OldStepContext):
         self.checkpoint: Any = decode_json(state.checkpoint)
 
     async def save(self, checkpoint: Any, *, done: int = 0, total: int = 0) -> None:
-        """Save a checkpoint in the store, from which the hook continues if it is interrupted.
+        """Save the progress of a once-per-upgrade function (a hook) in the store.
+
+        If the hook is interrupted, its next run finds the saved value in `context.checkpoint`.
 
         Args:
             checkpoint: Any value that a collection can store. If it is a dict, operators see the
@@ -100,8 +105,8 @@ class StepContext(OldStepContext):
 class HookRecorder:
     """Saves the progress of one hook (a function that runs once per upgrade) in the store.
 
-    `state` is the progress so far. `keeps_types` says whether every member can read checkpoints
-    with the extended types of `data.types`.
+    `state` is the progress so far. `keeps_types` says whether values such as dates may be saved
+    with their types, which requires that every member's peerupgrade can read them.
     """
 
     def __init__(
@@ -114,14 +119,18 @@ class HookRecorder:
 
     @property
     def epoch(self) -> int:
-        """The number of the master that runs this function. Later masters have higher ones."""
+        """The sequence number of the master that runs this once-per-upgrade function.
+
+        Later masters have higher numbers.
+        """
         return self._run.epoch
 
     async def save(self, **changes: Any) -> None:
         """Save the progress of a once-per-upgrade function in the store, with these fields changed.
 
         Raises:
-            RefusedError, UnavailableError: These are raised as in `StepContext.save`.
+            RefusedError: Another node has become master, or the function is no longer due.
+            UnavailableError: The store did not answer; the progress may have been saved.
         """
         # An attempt counts even without an answer: it may still reach the store.
         state = self.state = replace(self.state, number=self.state.number + 1)
@@ -203,7 +212,7 @@ _Function = TypeVar("_Function", bound=HookFunction)
 
 
 class Register(Protocol):
-    """A decorator that registers a function to run once in an upgrade, and returns it unchanged."""
+    """A decorator that registers a function to run once in an upgrade, without changing it."""
 
     def __call__(self, hook: _Function, /) -> _Function:
         """Register a function that the master runs once in an upgrade."""
@@ -263,15 +272,18 @@ class Hooks:
         return add
 
     def register_command(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Register an agent's command, to run once for each version that the cluster rises to."""
+        """Register a command that an agent runs once for each rise of the acting version.
+
+        `phase` says whether the command runs before the rise or after it.
+        """
         self._commands[phase] = hook
 
     @property
     def versions(self) -> Mapping[str, frozenset[Version]]:
         """The versions for which once-per-upgrade functions are registered, by phase.
 
-        The phase says whether they run before or after the acting version rises. The node announces
-        these versions to the cluster.
+        The phase, which is the key, says whether the functions run before or after the acting
+        version rises. The node announces these versions to the cluster.
         """
         by_phase: dict[str, frozenset[Version]] = {
             phase: frozenset(hook.version for hook in hooks) for phase, hooks in self._hooks.items()

@@ -1,7 +1,7 @@
 """Callbacks for the upgrade of this node in a rollout, one per step.
 
-A step without a callback has nothing to do, except `install`: then an operator installs the
-version. The end of this process may interrupt a step. The next process checks whether the step was
+A step without a callback is skipped, except that an operator must install the version if `install`
+has none. The end of this process may interrupt a step. The next process checks whether the step was
 completed, and never repeats a completed one.
 """
 
@@ -23,19 +23,22 @@ _OWN_STEPS = (TurnStep.LEAVE, TurnStep.RETURN)  # the node itself performs them
 
 
 def _ignore(_reason: str) -> None:
-    """Discard a step's report of what it waits for. This is the default of `report_wait`."""
+    """Do nothing. This stands in when nobody listens to what an upgrade step is waiting for."""
 
 
 @dataclass(frozen=True, slots=True)
 class TurnContext:
-    """The argument of a callback that is registered with `Node.on_turn`.
+    """The argument of a callback for one step of a node's upgrade, such as `install`.
+
+    Such callbacks are registered with `Node.on_turn`.
 
     Attributes:
         step: The name of the step.
         version: The version to install on the node.
         before: The version that was installed when the node's upgrade started.
         attempt: 1, or more if an operator has retried the step.
-        task: The task that the restart step should run; "" or `restart` for a plain restart.
+        task: The name of a task that an operator has ordered to run on each node, which the restart
+            step should carry out; "" or `restart` for a plain restart.
         report_wait: A function to call with what the step waits for, and with "" once it goes on.
             Operators see the text, and the time limit of the step starts again with each call.
     """
@@ -89,13 +92,17 @@ class BuiltInSteps(Protocol):
     The factory of an entry point `peerupgrade.steps` returns such an object.
 
     Every method is optional (or None) and may be asynchronous. A step fails if it raises an
-    exception, or takes longer than the setting `step_timeout_s`. Results are those of the callbacks
-    of `Node.on_turn`. If the object has a true attribute `replaces_agent`, `restart` also ends the
-    agent, and only runs for `peerupgrade restart`.
+    exception, or takes longer than the setting `step_timeout_s`. A step may return a text for
+    operators. Set the attribute `replaces_agent` to true if the method `restart` also ends the
+    agent. That method then runs only for the command `peerupgrade restart`, and not during
+    upgrades.
     """
 
     def prepare(self, context: TurnContext) -> Awaitable[str | None] | str | None:
-        """Get `context.version` ready while the program serves. It may run again."""
+        """Get `context.version` ready, for example by downloading it, while the program serves.
+
+        This step may be run more than once.
+        """
 
     def drain(self, context: TurnContext) -> Awaitable[str | None] | str | None:
         """Stop new requests to the program and let running ones finish."""
@@ -119,7 +126,10 @@ class BuiltInSteps(Protocol):
         """
 
     def installed(self) -> Awaitable[str] | str:
-        """Return the installed version. Called at the start, on SIGHUP and after each step."""
+        """Return the installed version.
+
+        The agent calls this when it starts, when it gets SIGHUP, and after each step of an upgrade.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +141,7 @@ class _Callbacks:
 class TurnCallbacks:
     """The callbacks that carry out the steps of one node's upgrade, such as drain and install.
 
-    `installed` is the version of the running software.
+    `installed` is the version that was installed when this process started.
     """
 
     def __init__(self, installed: Version) -> None:
@@ -177,7 +187,10 @@ class TurnCallbacks:
         self._read = read
 
     async def read(self) -> InstalledChanged | None:
-        """Read the installed version; None if it only changes with a restart of this process.
+        """Read which version is installed now, by the function that was registered for that.
+
+        Return None if there is no such function. The installed version then changes only with a
+        restart of this process.
 
         Raises:
             PeerUpgradeError: The version cannot be read.
@@ -219,7 +232,10 @@ class TurnCallbacks:
         return StepOutcome.DONE if is_done else StepOutcome.NOT_DONE
 
     async def _is_done(self, work: TurnProgress) -> bool | None:
-        """Work out whether an interrupted step without its own check is done; None if unknown."""
+        """Return whether an interrupted upgrade step was completed, or None if that is unknown.
+
+        This is the default for steps whose callback was registered without an `is_done` function.
+        """
         match work.step:
             case TurnStep.INSTALL:
                 reading = await self.read()
