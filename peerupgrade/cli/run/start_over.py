@@ -1,4 +1,4 @@
-"""A fresh start for a local cluster: `start-over`."""
+"""The command that deletes the stored state of a local cluster, so that it can form anew: `start-over`."""
 
 from __future__ import annotations
 
