@@ -1,4 +1,4 @@
-"""The command that deletes the stored state of a local cluster, so that it can form anew: `start-over`."""
+"""The command `start-over`, which deletes the stored state of a local cluster."""
 
 from __future__ import annotations
 

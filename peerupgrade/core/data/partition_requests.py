@@ -541,7 +541,11 @@ def _read_partitions(snapshot: Snapshot, record: ClusterRecord) -> Dialogue[Snap
 
 
 def _read_unmoved(snapshot: Snapshot, earlier: Layout) -> Dialogue[dict[str, int] | None]:
-    """Count the documents that are left in the old partitions; None if one does not answer."""
+    """Count the documents that have not yet moved out of the old partitions of the shared data.
+
+    Returns:
+        The count for each part of a collection, by the part's name; None if a server is silent.
+    """
     if earlier.is_own_store:
         return {name: sum(view.counts.values()) for name, view in snapshot.collections.items()}
     replies = yield [Question(place, ReadSnapshot()) for place in earlier.places]

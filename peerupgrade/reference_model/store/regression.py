@@ -144,9 +144,10 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
 
 
 def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) -> None:
-    """Mark the store as one that may have lost writes, and start its wait for the members' states.
+    """Mark the store as one that may have lost writes.
 
-    Nothing happens if that wait has already begun on this server process.
+    It then changes no version until the members have told it what they had saved. Nothing happens
+    if this server process is marked already.
     """
     if tx.state.unverified_identity != tx.identity or record.identity == tx.identity:
         tx.begin_quarantine(request.quarantine_ms)
