@@ -63,7 +63,7 @@ from peerupgrade.runtime.event_log import Events
 from peerupgrade.runtime.fork_memory import ForkMemory
 from peerupgrade.runtime.internals import Internals, Started
 from peerupgrade.runtime.lifetime import NodeThread, StopAtEnd
-from peerupgrade.runtime.on_demand import notifier_class, operations_class
+from peerupgrade.runtime.on_demand import notifier_class, operations_class, server_class
 from peerupgrade.runtime.process_id import KNOWN_PROCESS_ID, remember_process_id
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.calling import check_callback
@@ -208,6 +208,11 @@ class Node(OldNode):
             self._rename(_generated_name(self._given.name))
         has_startup, self._expects_startup = self._expects_startup, False
         role = self._internals.role
+        # An import blocks the event loop, so after this point it could make the store seem silent.
+        if self.settings.listen and not self._serves_on_demand:
+            server_class()
+        if role.receivers:
+            notifier_class()
         more = () if role.read_store is None else (role.read_store,)
         connecting = self._connect(self.settings, *more)
         ports, links = await self._resources.enter_async_context(connecting)
@@ -248,6 +253,16 @@ class Node(OldNode):
             self._stop_at_end = StopAtEnd(self.stop, self.settings.stop_timeout_s)
         for callback in self._internals.after_start:
             callback()
+
+    @property
+    def _serves_on_demand(self) -> bool:
+        """Whether the HTTP server is loaded only when its first client connects.
+
+        An agent and a command are there to be asked. A node that installs releases must have loaded
+        the server before an installation replaces its files.
+        """
+        role = self._internals.role
+        return role.joins and role.has_own_program and not self._application.turns.installs
 
     def _rename(self, name: str) -> None:
         self.settings = dataclasses.replace(self.settings, name=name)
@@ -370,9 +385,7 @@ class Node(OldNode):
         """
         if not self.settings.listen:
             return ""
-        role, view = self._internals.role, self._parts.operations
-        # A node that installs releases must load its server before an installation replaces it.
-        on_demand = role.joins and role.has_own_program and not self._application.turns.installs
+        view, on_demand = self._parts.operations, self._serves_on_demand
         served = await serve(self.settings, view, self._http, on_demand=on_demand)
         self._internals.served = served
         if not self.settings.address:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Callable
-from math import inf
+from math import inf, ulp
 from typing import Any
 
+from peerupgrade.core.messages.inputs import TimerFired
+
 _IO_S = 0.001  # real time that sockets and threads get before the clock jumps
-_LONG_S = 60.0  # nodes have no regular timers that take this long
+_LONG_S = 60.0
 _OWN_FILES = 1  # by which threads wake the loop
 
 
@@ -62,7 +64,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     Attributes:
         main: The task for which the loop runs, such as a test.
-        last_long_timer_s: When the last timer of a minute or longer was set.
+        last_long_timer_s: When the last timer of a minute or longer was set, apart from those
+            of the nodes themselves.
     """
 
     def __init__(self, selector: JumpingSelector | None = None) -> None:
@@ -84,7 +87,9 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Set a timer, and track it if it lasts a minute or more, for the check for stuck tests."""
         timer, now_s = super().call_at(when, callback, *args, context=context), self.time()
         if when >= now_s + _LONG_S:
-            self.last_long_timer_s = now_s
+            # A node with a long lease sets such timers for ever, which says nothing about the test.
+            if not (args and isinstance(args[0], TimerFired)):
+                self.last_long_timer_s = now_s
             if len(self._long_timers).bit_count() == 1:  # seldom enough for many timers
                 self._long_timers = [
                     entry for entry in self._long_timers if self._is_pending(entry[1])
@@ -108,6 +113,9 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         """Return the virtual time in seconds, from 0 on."""
+        # asyncio runs the timers that are due before the time plus this resolution. After 194 days
+        # its own nanosecond is lost in that sum, and a timer that is due now would never run.
+        self._clock_resolution = max(1e-9, ulp(self._jumping.now_s))
         return self._jumping.now_s
 
     def run_in_executor(  # type: ignore[override]

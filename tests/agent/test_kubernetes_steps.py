@@ -39,7 +39,7 @@ def steps():
 
 
 async def test_the_template_is_checked_before_anything_is_taken_down(api, steps):
-    with pytest.raises(ConfigError, match=r"version=1\.0, not 2\.0: apply the manifest of 2\.0"):
+    with pytest.raises(ConfigError, match=r"version=1\.0, not 2\.0; apply the manifest of 2\.0"):
         await steps.drain(context("drain"))
     api.apply("2.0.0")
     assert await steps.drain(context("drain")) == "StatefulSet myapp makes pods of 2.0.0"
@@ -95,7 +95,7 @@ async def test_a_rollback_does_not_count_on_a_pod_that_is_about_to_end(api, step
 
 async def test_only_an_older_version_is_prepared_by_checking_the_template(api, steps):
     assert await steps.prepare(context("prepare")) is None
-    with pytest.raises(ConfigError, match=r"version=1\.0, not 0\.9: .* retry --all"):
+    with pytest.raises(ConfigError, match=r"version=1\.0, not 0\.9; .* retry --all"):
         await steps.prepare(context("prepare", "0.9"))
     api.apply("0.9")
     assert await steps.prepare(context("prepare", "0.9")) == "StatefulSet myapp makes pods of 0.9"

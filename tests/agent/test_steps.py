@@ -273,7 +273,7 @@ def test_a_package_that_pip_builds_only_when_it_installs_is_prepared(old_pip, tm
 
 
 def test_a_build_that_fails_names_its_cause(old_pip):
-    with pytest.raises(ConfigError, match=r"cannot get toy==2\.0: error: command gcc failed$"):
+    with pytest.raises(ConfigError, match=r"cannot get toy==2\.0; error: command gcc failed$"):
         asyncio.run(old_pip("error: command gcc failed").prepare(context("prepare")))
 
 

@@ -171,4 +171,4 @@ def test_resign_asks_the_master_by_itself(run, node):
         assert (node.asked, other.asked) == (["resign"], [])
         code, _, err = run("master", "resign", "--node", "a0")
     assert code == ExitCode.REFUSED
-    assert err == "peerupgrade: n1 is not the master: ask the master: --node n1\n"
+    assert err == "peerupgrade: n1 is not the master; ask the master: --node n1\n"

@@ -12,5 +12,5 @@ def test_an_unknown_page_is_named(run):
     code, _, err = run("guide", "nonsense")
     assert (code, err) == (
         ExitCode.NOT_FOUND,
-        "peerupgrade: the guide has no page 'nonsense': list them: peerupgrade guide\n",
+        "peerupgrade: the guide has no page 'nonsense'; list them: peerupgrade guide\n",
     )

@@ -152,7 +152,7 @@ def test_one_that_others_may_read_is_refused(run, path, both):
 def test_a_missing_file_has_a_hint(run, path):
     code, _, err = run("list")
     assert code == ExitCode.USAGE
-    assert f"the keyring {path} cannot be read (No such file or directory): create one with" in err
+    assert f"the keyring {path} cannot be read (No such file or directory); create one with" in err
 
 
 def test_a_missing_directory_is_an_error(path, capsys):

@@ -116,3 +116,13 @@ def test_short_steps_go_on_while_there_is_patience(patience_s):
         assert cluster.nodes["a"].acting == "1.0"
 
     run(test, patience_s)
+
+
+def test_virtual_time_goes_on_after_years():
+    async def main():
+        await asyncio.sleep(10 * 365 * 24 * 3600)
+        await asyncio.sleep(0.001)
+        return asyncio.get_running_loop().time()
+
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        assert runner.run(main()) > 10 * 365 * 24 * 3600
