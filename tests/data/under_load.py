@@ -205,7 +205,7 @@ class Load:
         cursor, formats = "", Counter()
         while cursor != "0":
             page = await self.store.call(Scan("notes", cursor or "0", 1000))
-            for key, record in page.records:
+            for key, record in page.documents:
                 if key not in found:
                     formats[record.format] += 1
                     found[key] = msgspec.msgpack.decode(record.payload)
