@@ -43,8 +43,9 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.errors import ConfigError, ProgramError, UnavailableError
+from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.testing.memory import MemoryCluster
+from tests.adapters import topologies
 from tests.contract.test_lock import answered
 from tests.guide.blocks import blocks
 from tests.support.operator_client import operator_client
@@ -535,25 +536,10 @@ async def ready(raw):
 # --- a cluster ------------------------------------------------------------------------------------
 
 
-@contextlib.asynccontextmanager
-async def cluster_server(directory, binary):
-    """Start a server. Its bus needs the port 10,000 above its own, which a client may have."""
-    options = {"tcp": True, "password": PASSWORD, "extra_config": ["cluster-enabled yes"]}
-    async with contextlib.AsyncExitStack() as stack:
-        for attempts_left in reversed(range(5)):
-            server = EmbeddedServer(directory / str(attempts_left), binary=binary, **options)
-            try:
-                await stack.enter_async_context(server)
-                break
-            except ProgramError as error:
-                if not attempts_left or "already in use" not in str(error):
-                    raise
-        yield server
-
-
 @pytest.mark.asyncio
 async def test_in_a_redis_cluster(tmp_path, binary, name):
-    async with cluster_server(tmp_path, binary) as server, operator_client(server.url) as raw:
+    starting = topologies.cluster_node(tmp_path, binary, "cluster-enabled yes")
+    async with starting as (server, _), operator_client(server.url) as raw:
         await raw.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383) if binary.version >= (
             7,
         ) else await raw.execute_command("CLUSTER", "ADDSLOTS", *range(16384))
