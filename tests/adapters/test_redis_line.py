@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import time
 from contextlib import aclosing, asynccontextmanager
 
 import pytest
@@ -93,6 +94,18 @@ async def test_a_time_out_fails_all_pending_requests(server):
         assert [type(one) for one in answers] == [TimeoutError] * 2
         with pytest.raises(TimeoutError):
             await line.ask("PING")
+
+
+async def test_a_stall_of_this_process_is_not_held_against_the_server(server):
+    async with line_to(server.url, timeout_s=1.0) as line:
+        os.kill(server.pid, signal.SIGSTOP)  # the whole machine stands still
+        try:
+            answer = line.begin("ECHO", "1")
+            time.sleep(2.0)
+            await asyncio.sleep(0.01)  # this process wakes first, and finds its deadline passed
+        finally:
+            os.kill(server.pid, signal.SIGCONT)
+        assert await answer == "1"
 
 
 async def test_regular_answers_keep_the_connection(server):

@@ -6,6 +6,9 @@ command itself.
 
 Commands are sent immediately, and replies arrive in the order of the commands. After any failure
 the connection is given up, and commands without a reply may or may not have been executed.
+
+A deadline can also pass because this process did not run: its container was frozen or throttled, or
+its event loop was blocked. That says nothing about the server, which therefore gets that time back.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, TypeAlias, cast
 
 from hiredis import PushNotification, Reader, pack_command
@@ -22,6 +26,8 @@ from peerupgrade.adapters.redis.scripts import Script
 
 Arg: TypeAlias = str | bytes | int
 Receive: TypeAlias = Callable[[str], None]
+
+_LAST_LOOK_S = 0.01  # long enough for the event loop to read a reply that has already arrived
 
 # The library accepts any tuple, contrary to its annotation.
 _pack = cast("Callable[[Sequence[Arg]], bytes]", pack_command)
@@ -50,6 +56,7 @@ class Line(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._pending: deque[tuple[float, asyncio.Future[Any]]] = deque()  # with their deadlines
         self._timer: asyncio.TimerHandle | None = None  # for the first deadline
+        self._extended_at_s = -inf  # deadlines up to this time have been extended once
         self._ignored = self._loop.create_future()  # stands for the replies to `post`
         self._ignored.cancel()
         self._closed = asyncio.Event()
@@ -98,7 +105,7 @@ class Line(asyncio.Protocol):
         reply = self._loop.create_future()
         self._pending.append((self._loop.time() + self._timeout_s, reply))
         if self._timer is None:
-            self._timer = self._loop.call_later(self._timeout_s, self._check_deadline)
+            self._check_in(self._timeout_s)
         return reply
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
@@ -184,17 +191,25 @@ class Line(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
 
-    def _check_deadline(self) -> None:
+    def _check_in(self, delay_s: float) -> None:
+        due_s = self._loop.time() + delay_s
+        self._timer = self._loop.call_later(delay_s, self._check_deadline, due_s)
+
+    def _check_deadline(self, due_s: float) -> None:
         """Abort the connection if the oldest pending command has had no reply in time.
 
-        One timer serves all commands, so it rarely has to be set.
+        One timer serves all commands, so it rarely has to be set. It should have fired at `due_s`.
+        A deadline that has passed is extended once, by the time that the timer was late.
         """
         self._timer = None
         if not self._pending:
             return
-        rest_s = self._pending[0][0] - self._loop.time()
-        if rest_s > 0:
-            self._timer = self._loop.call_later(rest_s, self._check_deadline)
+        deadline_s, now_s = self._pending[0][0], self._loop.time()
+        if deadline_s > now_s:
+            self._check_in(deadline_s - now_s)
+        elif deadline_s > self._extended_at_s:
+            self._extended_at_s = now_s
+            self._check_in(min(max(now_s - due_s, _LAST_LOOK_S), self._timeout_s))
         else:
             self.lose(TimeoutError("no reply in time"))
 
