@@ -88,7 +88,7 @@ class DemoNode:
         """Return the command-line options of this node's agent, in a cluster of `nodes` nodes."""
         service = [sys.executable, "-m", "peerupgrade.demo.service"]
         version, drained = (shlex.quote(str(self.home / name)) for name in ("VERSION", "drained"))
-        beside = {"run-listen": f"127.0.0.1:{self.port}", "health-url": f"{self.url}/readyz"}
+        beside = {"run-listen": f"127.0.0.1:{self.port}"}
         balanced = {
             "drain-command": _shell(f"touch {drained}; sleep {_DRAIN_S}"),
             "undrain-command": f"rm -f {drained}",
@@ -101,6 +101,9 @@ class DemoNode:
             "quarantine-s": "1",
             "stop-timeout-s": "3",
             "healthy-after-s": "0.3",
+            # Without a probe, the agent would undrain a service that does not listen yet.
+            "health-url": f"{self.url}/readyz",
+            "health-interval-s": "0.2",
             "installed-command": f"cat {version}",
             "run": f"{shlex.join(service)} {{version}} {cluster} {shlex.quote(str(self.home))}"
             f" {self.port}",
