@@ -347,7 +347,7 @@ def test_a_member_that_stays_unhealthy_after_its_turn_is_rolled_back(how):
     shown = view(ill, member("b"), slots=["a"], rollout=rollout(turn(), on_unhealthy=how))
     step = rollout_decision(shown, NOW_MS, {"a"})
     after_it = step.record.rollout
-    why = "a: return failed: not healthy within 60 s"
+    why = "a: verify failed: not healthy within 60 s"  # the guide names no step `return`
     if how is OnUnhealthy.PAUSE:
         assert (step.inputs, after_it.pause.by) == (why, "a")
     else:

@@ -50,7 +50,7 @@ def without_errors(text: str, rollout: Rollout, told: str, where: str) -> str:
     `told` is the text that already shows the errors, and `where` is its place on the screen.
     """
     for member in rollout.members:
-        if member.step is not None:  # the store has the exact name of the step
+        if member.step is not None:  # an older master's text has the exact name of the step
             name = plain(member.name)
             text = text.replace(f"{name}: {member.step} ", f"{name}: {shown_step(member.step)} ")
         for note in (member.note, member.health.note if member.health is not None else ""):

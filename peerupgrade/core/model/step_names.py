@@ -11,7 +11,7 @@ _PART_OF: dict[str, str] = {TurnStep.LEAVE: TurnStep.DRAIN, TurnStep.RETURN: Tur
 def shown_step(step: str) -> str:
     """Return the name that people see for a step of a node upgrade.
 
-    The internal steps `leave` and `return` are shown as `drain` and `verify`. JSON and the store
-    keep the exact name.
+    The internal steps `leave` and `return` are shown as `drain` and `verify`. The field `step`
+    in JSON and in the store keeps the exact name.
     """
     return _PART_OF.get(step, step)

@@ -7,6 +7,7 @@ from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
 from peerupgrade.wording.sentences import explained
 
@@ -83,4 +84,4 @@ def turn_text(turn: Turn, member: Member | None) -> str:
     if progress is None:
         return f"{turn.node}: it has left the cluster"
     note = f": {progress.note}" if progress.note else ""
-    return f"{turn.node}: {progress.step} {progress.state}{note}"
+    return f"{turn.node}: {shown_step(progress.step)} {progress.state}{note}"
