@@ -52,6 +52,7 @@ class NodeEvent:
     """Something that happened on a node, as listed in its event stream.
 
     `revision` is the number of the newest change to the cluster's state that the node knew then.
+    `event` and `detail` are for programs, and `sentence` says the same to people.
     """
 
     at_ms: int
@@ -59,6 +60,7 @@ class NodeEvent:
     event: str
     detail: str
     revision: int
+    sentence: str = ""
 
 
 @dataclass(frozen=True, slots=True)

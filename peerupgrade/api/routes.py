@@ -237,7 +237,9 @@ class Handlers:
         revision = node.record.revision if node.record else 0
         acting = f"acting at {node.acting}" if node.acting else "no acting version yet"
         now_ms = time.time_ns() // 1_000_000
-        return NodeEvent(now_ms, node.name, EventName.WATCHING, acting, revision)
+        state = f"acts at {node.acting}" if node.acting else "has no acting version yet"
+        sentence = f"The cluster {state}. The events of this node follow."
+        return NodeEvent(now_ms, node.name, EventName.WATCHING, acting, revision, sentence)
 
     @_answers(Contract.doctor)
     async def _doctor(self, _: NoParameters) -> status.Doctor:

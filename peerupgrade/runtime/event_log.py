@@ -32,13 +32,13 @@ class Events:
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):
             return
-        detail = masked(emitted.detail)
+        detail, sentence = masked(emitted.detail), masked(emitted.sentence)
         revision = record.revision if record is not None else 0
         rollout = record.rollout.id if record is not None and record.rollout is not None else None
         fields = {"node": self.node, "event": str(event), "detail": detail, "revision": revision}
         fields |= {"rollout": rollout} if rollout else {}
-        log.log(level, "%s: %s", self.node, masked(emitted.sentence), extra={"event": fields})
-        happened = NodeEvent(unix_ms(), self.node, event, detail, revision)
+        log.log(level, "%s: %s", self.node, sentence, extra={"event": fields})
+        happened = NodeEvent(unix_ms(), self.node, event, detail, revision, sentence)
         for queue in self._listeners:
             if queue.full():
                 queue.get_nowait()

@@ -316,8 +316,8 @@ class FakeNode:
         self.the_report = replace(self.the_report, live=False, as_of_ms=NOW_MS - 5000, note=note)
 
 
-def event(text, detail=""):
-    return NodeEvent(NOW_MS, "n1", text, detail, 12)
+def event(text, detail="", sentence=""):
+    return NodeEvent(NOW_MS, "n1", text, detail, 12, sentence)
 
 
 def tokens(text):

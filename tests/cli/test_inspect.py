@@ -20,6 +20,7 @@ from peerupgrade.cli.inspect import live
 from peerupgrade.cli.options.target import _POLL_S
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.record import CompletedUpgrade
+from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 from tests.support.process import popen
 from tests.support.values import replace
@@ -147,6 +148,13 @@ def test_members_fit_80_columns_and_are_sorted(run, node):
     ]
     assert " ".join(excluded) == "n3 was excluded 1m ago by ann@desk: disk broken"
     assert " ".join(slot) == "bob@desk may take n2 down, for 5.0s"
+
+
+def test_members_explain_the_default_of_the_lowest_supported_version(run, node):
+    snapshot = node.the_report.snapshot
+    members = {**snapshot.members, "n1": replace(snapshot.members["n1"], lowest=parse_version("0"))}
+    node.the_report = replace(node.the_report, snapshot=replace(snapshot, members=members))
+    assert run("members")[1].splitlines()[1].split()[:5] == ["n1", "serving", "2.0", "1.0", "any"]
 
 
 def test_without_gossip_members_come_from_the_store(run, node):
@@ -368,7 +376,10 @@ def tell(node, loop, *events):
 def test_watch_prints_one_line_for_each_event_until_interrupted():
     node = FakeNode()
     with serving(node) as (url, loop), Watching("--server", url) as watching:
-        assert watching.line().endswith(" n1 watching: acting at 1.0 (revision 12)")
+        assert " n1: The cluster acts at 1.0. " in watching.line()
+        tell(node, loop, event("acting", "2.0", "The cluster now acts at 2.0.\x1b[2J"))
+        assert watching.line().endswith("Z n1: The cluster now acts at 2.0.\\x1b[2J")
+        # An older node sends no sentences.
         tell(node, loop, event("raised", "to 2.0\x1b[2J"), event("settled"))
         assert watching.line() == "2026-05-28T20:26:40.123Z n1 raised: to 2.0\\x1b[2J (revision 12)"
         assert watching.line() == "2026-05-28T20:26:40.123Z n1 settled (revision 12)"

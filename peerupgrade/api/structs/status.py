@@ -455,6 +455,7 @@ class Event(Response, frozen=True, kw_only=True):
 
     Attributes:
         revision: The number of the newest change to the cluster's state that the node knew.
+        sentence: What has happened, in the words of the node's log. An older node sends none.
     """
 
     at: str | None = None
@@ -463,6 +464,7 @@ class Event(Response, frozen=True, kw_only=True):
     event: str = ""
     detail: str = ""
     revision: int = 0
+    sentence: str = ""
 
 
 class Finding(Response, frozen=True, kw_only=True):

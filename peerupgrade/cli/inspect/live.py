@@ -56,10 +56,11 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
 async def watch(*, target: Target = DEFAULT) -> NoReturn:
     """Follow the events of the cluster until interrupted.
 
-    With -o json, each line is one object. If the node goes away, the command
-    reconnects; each connection starts with the current state. Gossip adds the events
-    "node joined", "node suspected", "node recovered", "node failed", "node left",
-    "node restarted" and "node installed" (its installed version changed).
+    Each line is a sentence, as in the node's log. With -o json, it is one object, which
+    also has the name of the event. If the node goes away, the command reconnects; each
+    connection starts with the current state. Gossip adds the events "node joined",
+    "node suspected", "node recovered", "node failed", "node left", "node restarted" and
+    "node installed" (its installed version changed).
 
     Examples:
         peerupgrade watch
@@ -81,6 +82,8 @@ async def watch(*, target: Target = DEFAULT) -> NoReturn:
 
 
 def _line(event: Event) -> str:
+    if event.sentence:
+        return f"{plain(event.at)} {plain(event.node)}: {plain(event.sentence)}"
     detail = f": {plain(event.detail)}" if event.detail else ""
     what = f"{plain(event.node)} {plain(event.event)}{detail}"
     return f"{plain(event.at)} {what} (revision {event.revision})"

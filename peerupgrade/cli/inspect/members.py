@@ -21,6 +21,8 @@ async def members(*, target: Target = DEFAULT) -> None:
 
     STATE is the worst known state of a member, and how long it has lasted: suspected
     or failed (unreachable), standby, away, unhealthy or drained; otherwise serving.
+    OPERATING is the version that the member behaves as. LOWEST is the oldest version
+    that its software supports (the setting lowest_supported).
 
     If the store is unreachable, the data comes from gossip, with a note. A node
     that gossips but is not a member is "not registered". The gossip state "unknown"
@@ -46,7 +48,7 @@ async def members(*, target: Target = DEFAULT) -> None:
                 member.installed,
                 *(member.labels.get("build", "") for _ in builds),
                 member.operating,
-                member.lowest_supported,
+                "any" if member.lowest_supported == "0" else member.lowest_supported,
                 "master" if member.master else "",
                 (member.address or "").removeprefix("http://"),
             )
