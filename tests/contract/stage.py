@@ -56,22 +56,25 @@ V1, V1_0, V11, V2, V3 = map(parse_version, ("1.0", "1.0.0", "1.1", "2.0", "3.0")
 # --- comparing ------------------------------------------------------------------------------------
 
 
-def plain(value, identity):
-    """Without what may differ: times by the clock, the server's identity, ids of entries."""
+def plain(value, identity, now_s):
+    """Without what may differ: times by the clock, the server's identity, ids of entries.
+
+    Both sides of a comparison need the same `now_s`, or a fixed date could be rounded differently.
+    """
     if isinstance(value, Version):
         return value.text
     if is_value(value):
         return type(value).__name__, {
-            name: plain(getattr(value, name), identity) for name in field_names(value)
+            name: plain(getattr(value, name), identity, now_s) for name in field_names(value)
         }
     if isinstance(value, dict):
-        return {key: plain(item, identity) for key, item in value.items() if key != "id"}
+        return {key: plain(item, identity, now_s) for key, item in value.items() if key != "id"}
     if isinstance(value, list | tuple):
-        return [plain(item, identity) for item in value]
+        return [plain(item, identity, now_s) for item in value]
     if isinstance(value, str) and value.isdecimal() and len(value) == 13:
         value = int(value)
     if isinstance(value, int) and value > 10**12:
-        return f"now + {round((value / 1000 - time.time()) / 600)} * 10 min"
+        return f"now + {round((value / 1000 - now_s) / 600)} * 10 min"
     if isinstance(value, int) and value > 10**6:
         return f"{round(value / 600_000)} * 10 min"
     return SELF if value == identity else value
@@ -211,6 +214,7 @@ class Stage:
     def __init__(self, side):
         self.side = side
         self.state = StoreState()
+        self.began_s = time.time()
 
     async def start(self):
         self.identity = await self.side.identity()
@@ -232,26 +236,29 @@ class Stage:
     async def ask_lock(self, request):
         expected, heard = execute_lock(self.state.lock, request, clock_ms(), self.state, SELF)
         actual = await self.side.lock.call(request)
-        assert self.plain(actual) == plain(expected, SELF)
+        assert self.plain(actual) == self.modelled(expected)
         await self.compare(heard)
         return expected
 
     async def compare(self, heard):
         record, members = await self.side.published()
         told = [h for h in heard if not isinstance(h, MemberChanged)]
-        assert self.plain(_for_a(record)) == [plain(h, SELF) for h in _for_a(told)]
+        assert self.plain(_for_a(record)) == [self.modelled(h) for h in _for_a(told)]
         assert self.plain(members) == [
-            plain(h, SELF) for h in heard if isinstance(h, MemberChanged)
+            self.modelled(h) for h in heard if isinstance(h, MemberChanged)
         ]
         everything = await self.side.store.call(ReadSnapshot())
         expected, _ = execute(self.state, ReadSnapshot(), clock_ms(), SELF)
-        assert self.plain(everything) == plain(expected, SELF)
+        assert self.plain(everything) == self.modelled(expected)
         history = await self.side.store.history(1000)
-        assert self.plain(history) == plain(list(reversed(self.state.history)), SELF)
+        assert self.plain(history) == self.modelled(list(reversed(self.state.history)))
         await asyncio.sleep(0.002)  # so that no two requests have the same time
 
     def plain(self, value):
-        return plain(value, self.identity)
+        return plain(value, self.identity, self.began_s)
+
+    def modelled(self, value):
+        return plain(value, SELF, self.began_s)
 
     async def make_young(self):
         """Where the age is no matter of chance the epoch after a doubt is none, too."""
