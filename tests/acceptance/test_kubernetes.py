@@ -37,6 +37,7 @@ class Machine:
         self.api = KubernetesApi(self.replace)
         self.service = next(iter(self.api.services))  # the one for clients
         self.running, self.unhealthy, self.answers = {}, set(), Counter()
+        self.requesting = asyncio.Lock()
         self.port, self.agent_ports = free_port(), {name: free_port() for name in NAMES}
 
     def start(self, name, version):
@@ -58,7 +59,8 @@ class Machine:
     async def replace(self, name, _):
         """End an evicted pod, and make the next one."""
         await asyncio.sleep(_PRE_STOP_S)
-        self.running.pop(name, None)
+        async with self.requesting:  # as with a real pod, the pause outlasts requests on their way
+            self.running.pop(name, None)
         self.agents.signal(name, signal.SIGTERM)
         await asyncio.to_thread(self.agents.running[name].wait, timeout=120)
         self.api.make(name, ready=False)
@@ -87,9 +89,10 @@ class Machine:
         """Send requests to every pod that the Service knows."""
         async with aiohttp.ClientSession() as session:
             while True:
-                for name in self.api.endpoints(self.service) or ["nobody"]:
-                    async with session.get(f"http://127.0.0.1:{self.port}/{name}/") as answer:
-                        self.answers[answer.status] += 1
+                async with self.requesting:
+                    for name in self.api.endpoints(self.service) or ["nobody"]:
+                        async with session.get(f"http://127.0.0.1:{self.port}/{name}/") as answer:
+                            self.answers[answer.status] += 1
                 await asyncio.sleep(0.02)
 
     @contextlib.asynccontextmanager

@@ -18,8 +18,7 @@ CONFIG = Path(__file__).with_name("schemathesis.toml")
 
 # The phase "coverage" tries every boundary of every field: thousands of requests.
 @pytest.mark.parametrize(
-    "phases",
-    ["examples,fuzzing", pytest.param("examples,coverage,fuzzing", marks=pytest.mark.trial)],
+    "phases", ["examples,fuzzing", pytest.param("coverage", marks=pytest.mark.trial)]
 )
 @pytest.mark.asyncio
 async def test_the_node_does_what_its_document_says(tmp_path, phases):
