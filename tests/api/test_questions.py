@@ -369,6 +369,7 @@ async def test_events_begin_with_the_present_state():
             "node": "n1",
             "event": "raised",
             "detail": "to 2.0\n\ndata: forged",
+            "sentence": "",
             "revision": 12,
         }
         assert (await next_event(response))["event"] == "settled"
