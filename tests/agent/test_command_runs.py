@@ -184,9 +184,7 @@ async def test_a_question_is_answered_once_the_program_has_ended():
 @linux
 @pytest.mark.parametrize("written", [None, 100])
 @pytest.mark.asyncio
-async def test_a_full_or_missing_temporary_directory_fails_no_program(
-    tmp_path, monkeypatch, written
-):
+async def test_a_full_or_missing_temporary_directory_fails_no_program(monkeypatch, written):
     """`written`: bytes for which the disk still has room; None: the directory is gone."""
 
     class Full(io.FileIO):
@@ -196,9 +194,10 @@ async def test_a_full_or_missing_temporary_directory_fails_no_program(
     def file(**_options):
         if written is None:
             raise FileNotFoundError(errno.ENOENT, "No usable temporary directory found")
-        return Full(tmp_path / "output", "w+")
+        return Full("/dev/full", "w+")
 
     monkeypatch.setattr(tempfile, "TemporaryFile", file)
+    monkeypatch.delattr(os, "memfd_create", raising=False)  # as in the Python of conda-forge
     assert await ask_program("health_command", "echo good", timeout_s=20) == "good"
     ran = await StepPrograms().run("drain", "echo drained", timeout_s=20, variables={})
     assert (ran.status, ran.output) == (0, "drained")

@@ -9,6 +9,7 @@ truncation is lost, which only happens to commands that print megabytes.
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import os
 import tempfile
@@ -22,6 +23,7 @@ from peerupgrade.wording.secrecy import masked
 OUTPUT_BYTES_MAX = bounded.MIB
 _TAIL_BYTES_MAX = 4096
 _ROOM = bytes(1 << 16)  # the temporary directory is used only if this much can be written there
+_CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
 
 
 class CommandOutput:
@@ -96,6 +98,15 @@ def _output_file() -> IO[bytes]:
             file.truncate()
             stack.pop_all()
             return file
-    if not hasattr(os, "memfd_create"):
-        return tempfile.TemporaryFile()
-    return os.fdopen(os.memfd_create("output"), "w+b")
+    return _file_in_memory() or tempfile.TemporaryFile()
+
+
+def _file_in_memory() -> IO[bytes] | None:
+    """Return a file that needs no file system, or None if this system cannot make one.
+
+    This calls the C library, because portable builds of Python, such as that of conda-forge, lack
+    `os.memfd_create` even where the system has the function.
+    """
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)
+    descriptor = create(b"output", _CLOSE_ON_EXEC) if create else -1
+    return os.fdopen(descriptor, "w+b") if descriptor >= 0 else None
