@@ -42,12 +42,10 @@ class PersistedState(Struct, frozen=True):
     record: ClusterRecord | None = None  # the newest cluster record that the node has applied
     epoch: int = 0  # the highest epoch that the node knows
     turn_progress: TurnProgress | None = None  # the progress of its latest upgrade
-    store: Annotated[str, levels.ANY] = (
-        ""  # where the store that admitted it is; "" if unknown, as in older releases
-    )
-    confirmed: Annotated[Version | None, levels.ANY] = (
-        None  # the release with which the store last confirmed it; None if it is no member
-    )
+    # The address of the store that admitted it; "" if that is unknown, as in older releases.
+    store: Annotated[str, levels.ANY] = ""
+    # The release with which the store last confirmed it; None if it is not a member.
+    confirmed: Annotated[Version | None, levels.ANY] = None
     # The acting version before that of `record`, until the switch from it has succeeded.
     owed_from: Annotated[Version | None, levels.ANY] = None
 

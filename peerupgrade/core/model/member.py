@@ -174,9 +174,9 @@ class Tombstone(Struct, frozen=True):
     by: str
     reason: str
     at_ms: int
-    by_lease: Annotated[bool, levels.ANY] = (
-        False  # whether the master excluded it because its lease had ended
-    )
+    # Whether the master excluded it because its lease had ended. Older releases, which ignore this,
+    # only keep the note for longer.
+    by_lease: Annotated[bool, levels.ANY] = False
 
 
 def is_healthy(health: Health | None) -> bool:

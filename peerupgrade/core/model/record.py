@@ -148,9 +148,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     completion: CompletedUpgrade | None = None
     rollout: Rollout | None = None
     rollout_end: EndedRollout | None = None
-    task_end: Annotated[EndedRollout | None, levels.TASKS] = (
-        None  # separate, because the last upgrade may still be rolled back
-    )
+    # The end of a task is kept apart, because the last upgrade may still be rolled back.
+    task_end: Annotated[EndedRollout | None, levels.TASKS] = None
     downgrade: Downgrade | None = None
     downgrades: int = 0  # how often the acting version was lowered; see `acting_order`
     downgraded_from: Version | None = None  # set until all members have confirmed a downgrade
