@@ -6,8 +6,9 @@ cluster uses one of them, which is in its record. It rises by itself once every 
 next one, like the acting version, and never falls.
 
 To add something that older releases cannot read (a field that they must respect, a packet, an
-argument of a script), increase `HIGHEST_LEVEL`, and use it only where the level of the record is
-high enough. `LOWEST_LEVEL` never rises: what any release has stored must open in all later ones.
+argument of a script), give it a level that no release speaks yet, and use it only where the level
+of the record is high enough. Increase `HIGHEST_LEVEL` for that if a release speaks it already.
+`LOWEST_LEVEL` never rises: what any release has stored must open in all later ones.
 
 Whatever some kept release does not know declares its level where it is defined:
 
