@@ -63,7 +63,7 @@ def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
     first, others = group[0], [blocker.subject for blocker in group[1:]]
     evidence, remedy = first.evidence + others_text(others, are_equal=are_equal), first.remedy
     if others and not first.in_progress:
-        remedy = f"for each of them: {remedy}"
+        remedy = f"for {first.subject or 'the first'}, and likewise for the others: {remedy}"
     return Concern(
         code=first.code,
         subjects=tuple(blocker.subject for blocker in group if blocker.subject),

@@ -161,7 +161,7 @@ def _app() -> App:
 
 
 def _message(error: CycloptsError) -> str:
-    from cyclopts import CoercionError, UnknownCommandError
+    from cyclopts import CoercionError, MissingArgumentError, UnknownCommandError
     from cyclopts.exceptions import UnusedCliTokensError
 
     from peerupgrade.cli.commands import ending_with
@@ -174,6 +174,10 @@ def _message(error: CycloptsError) -> str:
             return f'there is no command "{words}": did you mean {meant}?'
     if isinstance(error, CoercionError) and error.target_type is float and error.token is not None:
         return f"{error.token.keyword} is {error.token.value!r}, not a number"
+    # If the option was given without its value, or is misspelt, the parser's own message is better.
+    is_missing = isinstance(error, MissingArgumentError) and error.keyword is None
+    if is_missing and error.argument is not None and not error.unused_tokens:
+        return f"{error.argument.name} is required"
     text = " ".join(str(error).split())
     return text if text.endswith("...") else text.removesuffix(".")
 

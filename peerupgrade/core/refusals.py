@@ -121,7 +121,7 @@ def _message(refused: Refused, node_id: str) -> tuple[str, str]:
             "install the newer version on all members, or delete this node's state directory",
         ),
         Rule.MAY_BE_ALIVE: (
-            f"node {node_id!r} operates through outages and may still be running",
+            f"node {node_id!r} may still be serving, because it has no lease that would stop it",
             "make sure that its process is stopped, then add --confirm-stopped",
         ),
         Rule.LEASE_RUNS: (

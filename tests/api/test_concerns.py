@@ -18,6 +18,15 @@ def test_blockers_that_differ_only_in_a_short_name_are_combined():
     assert found.evidence == "prepare failed on a: no such release; the same holds for b"
 
 
+def test_the_remedy_of_a_group_says_which_node_it_names():
+    old = [
+        Blocker(code="older_version", subject=name, remedy=f"install 2.0 on {name}")
+        for name in ("a", "b")
+    ]
+    (concern,) = find_concerns(old)
+    assert concern.remedy == "for a, and likewise for the others: install 2.0 on a"
+
+
 def test_not_all_is_well_with_an_unhealthy_program_that_blocks_nothing():
     members = [Member(name="a", state="serving"), Member(name="b", state="unhealthy")]
     assert make_headline((), None, members[:1]).text == "All is well"

@@ -333,6 +333,12 @@ def test_the_doctor_fails_on_errors_only(run, node):
     assert code == ExitCode.NOT_SETTLED
 
 
+def test_a_path_that_is_wider_than_the_screen_stays_in_one_piece(run, node):
+    path = "/srv/" + "a-long-name/" * 30 + "server.sock"
+    node.findings.append(Finding("ok", "store", f"it answers at {path}"))
+    assert f"    it answers at\n    {path}\n" in run("doctor")[1]
+
+
 # --- watch ----------------------------------------------------------------------------------------
 
 

@@ -96,6 +96,9 @@ def test_a_server_that_cannot_be_is_exit_2(run, url):
         (("data", "repartition", "0"), "Must be >= 1"),
         (("node", "--lease-s", "30s"), "--lease-s is '30s', not a number"),
         (("release", "--token", "x"), "--token"),
+        (("exclude", "n2"), "--reason is required. See: peerupgrade exclude --help"),
+        (("exclude", "n2", "--reason"), "--reason requires an argument"),
+        (("upgrade", "start"), "VERSION is required"),
         (
             ("upgrade", "start", "2", "n2", "n3"),
             "too many arguments: n2 n3. See: peerupgrade upgrade",

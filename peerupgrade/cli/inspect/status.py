@@ -114,6 +114,8 @@ async def history(
 ) -> None:
     """List the committed changes, newest first, with author and reasons.
 
+    `peerupgrade guide errors` explains each kind of change, under "The history".
+
     Examples:
         peerupgrade history --count 5
     """

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from textwrap import TextWrapper
 from typing import TypeVar
 
 import msgspec
@@ -114,11 +115,17 @@ def print_hidden(counts: Mapping[str, int]) -> None:
 
 
 def print_item(head: str, lines: Iterable[str]) -> None:
-    """Print a heading and indented lines."""
-    from rich.padding import Padding
+    """Print a heading and indented lines. A long path or URL is not split, so it can be copied."""
+    from rich.console import Console
     from rich.text import Text
 
-    _print(Text(head, style="bold"), *(Padding(Text(line), (0, 0, 0, 4)) for line in lines))
+    _print(Text(head, style="bold"))
+    indent = " " * 4
+    wrapper = TextWrapper(
+        Console().width, indent, indent, break_long_words=False, break_on_hyphens=False
+    )
+    for line in "\n".join(lines).splitlines():
+        print(wrapper.fill(line))
 
 
 def print_staleness(response: Freshness) -> None:
