@@ -38,8 +38,8 @@ def decide_admission(
     Args:
         record: The cluster record; None if the first node has yet to create it.
         installed: The version that is installed on the node.
-        lowest: The lowest version that it supports.
-        is_member: Whether it is registered already, with other versions.
+        lowest: The lowest version that the node supports.
+        is_member: Whether the node is already a member, and only its versions have changed.
     """
     rule = _violated_rule(record, installed, lowest)
     if not rule:

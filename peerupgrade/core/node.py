@@ -473,7 +473,10 @@ class NodeCore:
                 assert_never(timer)
 
     def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
-        """Pass changes of this node's state and of its cluster record on to gossip."""
+        """Tell the gossip component when this node's state or its cluster record has changed.
+
+        Gossip spreads both directly from node to node, without the store.
+        """
         membership = self.membership
         if not membership.registered:
             stopped = membership.state is NodeState.STOPPED

@@ -64,7 +64,7 @@ def replaced_message(name: str, address: str, other: Member | None) -> tuple[str
 
 
 def other_store_error(name: str, was: str, now: str) -> RefusedError:
-    """Return the error for a node that is configured with another store than its cluster is in.
+    """Return the error for a node whose settings name a different store from its cluster's.
 
     `was` is the address of the store that last admitted the node, as saved on its disk. `now` is
     the address in its settings, or "" if they give none.

@@ -89,9 +89,9 @@ def with_zones(windows: Collection[str]) -> str:
 
 
 def _since(place_ms: int, now_ms: int) -> int:
-    """Return the milliseconds since a point of the week last passed.
+    """Return how many milliseconds ago a given time of the week last occurred.
 
-    `place_ms` gives that point as the time since Monday 00:00.
+    `place_ms` is that time of the week, in milliseconds after Monday 00:00.
     """
     return (now_ms - _FIRST_MONDAY_MS - place_ms) % _WEEK_MS
 

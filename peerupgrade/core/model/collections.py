@@ -18,14 +18,14 @@ class Parked(Struct, frozen=True):
 
 
 class CollectionView(Struct, frozen=True):
-    """The store's counters of one collection, without its documents.
+    """The store's counters for one collection of shared data, without the documents themselves.
 
     Attributes:
         counts: The number of documents in each format.
         parked: The documents that could not be converted, by key.
-        skipped: The number of documents that an operator has set aside.
+        skipped: The number of documents that an operator has decided to leave unconverted.
         converter: The node that converts the collection; "" if none has begun.
-        converted: The number of documents converted since the last raise.
+        converted: The number of documents converted since the acting version last rose.
         started_at_ms: When that conversion began, by the store's clock.
     """
 

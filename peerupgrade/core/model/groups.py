@@ -38,9 +38,10 @@ _FEW = 16
 
 @dataclass(slots=True)
 class _Grouping:
-    """The cached result of sorting members into groups with one function.
+    """A cache of the groups into which one classifying function has sorted the members.
 
-    It is valid as long as that function's further arguments, the `terms`, stay the same.
+    `terms` are the arguments that the function got in addition to each member. The cache is valid
+    only for these arguments.
     """
 
     terms: tuple[Any, ...]
@@ -97,7 +98,7 @@ def grouped(
 def _differences(
     snapshot: Snapshot, before: Mapping[str, Member]
 ) -> tuple[Mapping[str, Member], dict[str, None]]:
-    """Compare the snapshot's members with those `before`; return the changed and the removed.
+    """Return the members that were added or changed since `before`, and those that were removed.
 
     The first mapping has the new and changed members by name. The keys of the second are the names
     of removed members. The result is cached, because several callers usually ask for the same

@@ -10,7 +10,10 @@ from peerupgrade.wording.described import Described
 
 
 class HistoryKind(Described):
-    """The kind of an entry in the history. In the store, a version or a name may follow it."""
+    """The kind of an entry in the cluster's history, its log of decisions and operators' commands.
+
+    The stored text may continue with a version or a name, as in "rollout to 2.0".
+    """
 
     CREATED = "created", "The first node has created the cluster record."
     MASTER = "master", "A node has become master."
@@ -53,7 +56,11 @@ def kind_of(stored: str) -> HistoryKind | None:
 
 
 def change_text(kind: str, before: str | None, after: str | None, inputs: str) -> str:
-    """Describe a history entry by its kind, any change of the acting version, and its reasons."""
+    """Describe an entry of the cluster's history as text: "KIND BEFORE -> AFTER (INPUTS)".
+
+    `before` and `after` are the acting versions around the entry, and are shown only if they
+    differ. `inputs` gives the reasons for the entry.
+    """
     raised = ""
     if (before or None) != (after or None):
         raised = f" {before} -> {after or '-'}" if before else f" at {after}"

@@ -6,7 +6,10 @@ from msgspec import Struct
 
 
 class Hold(Struct, frozen=True):
-    """Who has kept the acting version from rising or paused some work, why, and for how long."""
+    """An order that keeps the acting version from rising, or pauses a rollout or data conversion.
+
+    It records who gave the order, why, when, and until when it applies.
+    """
 
     by: str
     reason: str

@@ -20,10 +20,11 @@ class HookPhase(StrEnum):
 
     @property
     def command(self) -> str:
-        """The name under which an agent tells the store that it has a command for this phase.
+        """The key under which an agent reports that it has a once-per-upgrade command to run.
 
-        The phase is either before or after the acting version rises. The command runs once for the
-        cluster in every upgrade, whereas a program's functions belong to particular versions.
+        There is one key for each phase: before the acting version rises, and after. Such a command
+        runs once for the cluster in every upgrade, whereas the hook functions of an embedded
+        program belong to particular versions.
         """
         return f"{self}_command"
 
@@ -63,11 +64,12 @@ class HookState(Struct, frozen=True):
 
     @property
     def forbids_downgrade(self) -> bool:
-        """True if this run-once function ("hook") forbids a return to a version below its own.
+        """True if this hook, once it has begun, rules out a downgrade to below the hook's version.
 
-        A function of the program always forbids it. An agent's command runs for every version, so
-        it would forbid all downgrades if it were treated alike. It therefore forbids one only if it
-        is a migration, and has not reported that it can be reversed.
+        A hook is a function or command, such as a migration, that runs once for the cluster. A
+        function of the program always rules out the downgrade. An agent's command runs for every
+        version, so the same rule would forbid all downgrades. A command therefore counts only if it
+        is a migration that has not reported that it can be reversed.
         """
         if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
             return True
@@ -94,8 +96,9 @@ class Job(Struct, frozen=True):
     upto: Version
 
     def covers(self, phase: str, version: Version) -> bool:
-        """True if this set of due run-once functions includes those of a phase and version.
+        """True if the hooks of the given phase and version are part of this job.
 
-        The phase is either before or after the acting version rises.
+        Hooks are functions, such as migrations, that run once for the cluster, and a job is the set
+        of hooks that are due. The phase is either before or after the acting version rises.
         """
         return phase == self.phase and self.above < version <= self.upto

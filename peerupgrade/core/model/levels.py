@@ -34,7 +34,11 @@ HIGHEST_LEVEL = 4
 
 
 class Level(int):
-    """The first level of the protocol between nodes at which all of them respect some feature."""
+    """The protocol level that a feature of peerupgrade needs.
+
+    The protocol between nodes has numbered levels, and the cluster uses a level that every member's
+    release of peerupgrade speaks. From this level on, all nodes respect the feature.
+    """
 
 
 ANY = Level(0)
@@ -47,5 +51,8 @@ BAKE_TIME = Level(4)
 
 
 def level_with(partitions: int) -> int:
-    """Return the lowest level of the nodes' protocol that supports so many data partitions."""
+    """Return the protocol level that nodes need to split shared data into `partitions` parts.
+
+    The protocol between nodes has numbered levels, and newer releases of peerupgrade add levels.
+    """
     return int(PARTITIONS) if partitions > 1 else LOWEST_LEVEL

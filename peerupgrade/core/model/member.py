@@ -49,10 +49,10 @@ class Health(Struct, frozen=True):
 
     @property
     def waits_for(self) -> HealthWait | None:
-        """Why the health is unknown, if the program is merely being observed for a while.
+        """What the health checks are still waiting for, if that is why the health is unknown.
 
-        An example is a check that has too few samples so far. In all other cases the result is
-        None.
+        They may wait for more samples of a measurement, or for the program to have run long enough.
+        In all other cases the result is None.
         """
         return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
 
@@ -113,16 +113,20 @@ class Member(Struct, frozen=True):
 
     @property
     def obstacle_detail(self) -> str:
-        """The operation, schema revision or error that delays the member's switch; or ""."""
+        """The detail of why the member has not switched to the acting version; "" if none.
+
+        It names the operation that is still running, the database schema change, or the error.
+        """
         failure = read_failure(self.failure)
         return "" if failure is None else failure.detail
 
     def gossips_here(self, unverified_since_ms: int) -> bool:
         """True if the member has a gossip address that can be trusted to belong to this cluster.
 
-        A store that was copied from another cluster also has the addresses of that cluster's nodes.
-        So an address counts only if the member's entry has changed since `unverified_since_ms`,
-        when the store was last found to have restarted or been replaced.
+        Gossip is the nodes' direct pinging of each other. A store that was copied from another
+        cluster also has the addresses of that cluster's nodes. So an address counts only if the
+        member's entry has changed since `unverified_since_ms`, when the store was last found to
+        have restarted or been replaced.
         """
         return bool(self.gossip) and self.changed_at_ms >= unverified_since_ms
 
@@ -135,14 +139,15 @@ _ROLLOUT = "rollout "
 
 
 def slot_owner(rollout_id: str) -> str:
-    """Return the owner name under which a rollout gets permissions to take members down."""
+    """Return the name under which a rollout holds slots, the permissions to take members down."""
     return _ROLLOUT + rollout_id
 
 
 def rollout_of(owner: str) -> str:
-    """Return the rollout's id from the name of whoever has permission to take a member down.
+    """Extract the rollout's id from the name of the owner of a slot.
 
-    The result is "" if that owner is not a rollout, but an operator or a script.
+    A slot is the permission to take one member down. The result is "" if the owner is not a
+    rollout, but an operator or a script.
     """
     return owner.removeprefix(_ROLLOUT) if owner.startswith(_ROLLOUT) else ""
 
@@ -158,7 +163,10 @@ class Slot(Struct, frozen=True):
 
     @property
     def rollout_id(self) -> str:
-        """The id of the rollout that has this permission; "" if an operator's tool has it."""
+        """The id of the rollout that holds this slot; "" if an operator or a script holds it.
+
+        A slot is the permission to take one member down.
+        """
         return rollout_of(self.by)
 
 

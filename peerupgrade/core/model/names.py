@@ -38,7 +38,7 @@ def join_names(names: Collection[str], most: int = NAMES_MAX) -> str:
 
 
 def join_first(first: Sequence[str], count: int) -> str:
-    """Join the names in `first` with commas, and say how many more of `count` there are."""
+    """Join the first few of `count` names for a message, as in "n1, n2 and 7 more"."""
     shown, more = ", ".join(first), count - len(first)
     return f"{shown} and {more} more" if more else shown
 

@@ -68,9 +68,10 @@ def samples_note(check: str, taken: int, needed: int, error: str) -> str:
 
 
 def read_wait(note: str) -> HealthWait | None:
-    """Tell from a program's health note which harmless wait it describes; None if none.
+    """Return what a program's health note says that the checks are waiting for; or None.
 
-    The program may be waiting for more samples of a check, or for a required running time to pass.
+    They may be waiting for more samples of a measurement, or for the program to have run for the
+    required time. None means that the note is about something else.
     """
     if note == BAKE_NOTE:
         return HealthWait.BAKE

@@ -51,7 +51,11 @@ class Layout(Struct, frozen=True):
 
 
 class Place(Struct, frozen=True):
-    """One partition of the shared data, identified by its number and the division it belongs to."""
+    """One partition of the shared data, identified by its layout and its number in that layout.
+
+    A layout is one way of dividing the data into partitions. It is replaced when their number
+    changes.
+    """
 
     layout: Layout
     partition: int

@@ -52,11 +52,11 @@ class Downgrade(Struct, frozen=True):
     Attributes:
         version: The acting version to return to.
         by, reason, at_ms: The author, reason and time of the request.
-        formats: The formats of documents that this version can read, among those that are in use or
-            known to a member.
+        formats: The document formats that the older version can read. Only formats that are in use
+            or known to a member are listed.
         formats_enforced: Whether writes in other formats are refused. The master sets it after it
             has found no document in another format.
-        rollout: The rollout that installs the version, and begins when the acting version is
+        rollout: The rollout that installs the older release. It begins when the acting version is
             lowered. With None, the members keep their software.
     """
 
@@ -179,8 +179,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         """A number that grows whenever the cluster forms anew or recovers from lost writes.
 
         It is the time of the latest such event on the store's clock. The revision numbers of
-        records can repeat after the store has lost writes. Comparing this number first sorts a lost
-        record before all later ones.
+        records can repeat after the store has lost writes. If records are compared by this number
+        first, a record that the store has lost sorts before every record written after the loss.
         """
         return max(self.verification, self.created_at_ms)
 
@@ -188,8 +188,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     def order(self) -> tuple[int, int]:
         """A key that sorts the successive records of one cluster from old to new.
 
-        It is the revision, which grows with each change, and the epoch, which grows with each
-        master.
+        The key is a pair: the revision, which grows with each change of the record, and the epoch,
+        which grows with each new master.
         """
         return (self.revision, self.epoch)
 
@@ -213,7 +213,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     def refuses_format(self, format_: str) -> bool:
         """True if documents must not be written in this format, because it is too new for now.
 
-        That is so during a downgrade, and for the formats of a version that is only on trial.
+        That applies during a downgrade. It also applies to the next version's formats during
+        probation, the period in which that version's behaviour is on but can still be taken back.
         """
         allowed = self.formats_allowed
         barred = self.probation.formats if self.probation is not None else ()
@@ -252,9 +253,10 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def awaits_probation(self) -> bool:
-        """True while the acting version must wait for the new version's trial period to pass.
+        """True while the acting version must not rise, because a probation has yet to pass.
 
-        A rollout can ask for such a period, its probation.
+        A rollout can ask for a probation: a period before the rise in which the new version's
+        behaviour is on, but can still be taken back.
         """
         if self.rollout is None or not self.rollout.strategy.probation_ms:
             return False
@@ -343,7 +345,9 @@ if TYPE_CHECKING:
     class FormedRecord(ClusterRecord, frozen=True, kw_only=True):
         """The record of a cluster that has chosen its first acting version.
 
-        All four versions are set in it: `acting`, `floor`, `prepared` and `data`.
+        Four versions are set in it: `acting`; `floor`, the oldest release that may join;
+        `prepared`, up to which the run-once functions that precede a rise have run; and `data`, the
+        oldest version whose formats shared data may have.
 
         The master sets them in one commit, and they never become None again. Only the type checker
         tells this class from `ClusterRecord`, so `has_formed` narrows a record without copying it.
@@ -369,7 +373,7 @@ def has_formed(record: ClusterRecord | None) -> TypeGuard[FormedRecord]:
 
 
 def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:
-    """True if `record` is later than another record of the same cluster, or that is None.
+    """True if `record` is a later record of the same cluster than `than`, or `than` is None.
 
     A higher revision from an earlier master does not count, because the store has lost that write
     (R24).

@@ -62,8 +62,8 @@ class TurnProgress(Struct, frozen=True):
         task: The task, such as `restart`, that runs instead of an installation. The node then keeps
             `version`, and `before` is still what its last upgrade has replaced.
         undo_began: None unless the node has begun to undo an installation whose release never
-            served (R43). Then it is how often operators had interrupted this upgrade so far. Only a
-            further interruption stops the undoing.
+            served (R43). The value is the number of times that operators had interrupted this
+            upgrade when the undoing began. Only a further interruption stops the undoing.
     """
 
     turn: str
@@ -107,7 +107,7 @@ class TurnProgress(Struct, frozen=True):
         return self.undo_began is not None and self.partly_installed
 
     def is_abandoned(self, turn: Turn | None) -> bool:
-        """True if this upgrade was given up, so the node should return without its version.
+        """True if this upgrade was given up, so the node should serve again without finishing it.
 
         `turn` is the master's current order for this node, if there is one.
         """
@@ -121,7 +121,8 @@ class TurnProgress(Struct, frozen=True):
     def is_installed(self, installed: Version) -> bool:
         """True if `installed` is the version that this node upgrade is to reach.
 
-        A newer version will do for an upgrade, but a rollback needs exactly the earlier build.
+        In an upgrade, a version newer than the target also counts. A rollback needs exactly the
+        build that the node had before.
         """
         if self.is_restoring:
             return installed.is_same_build(self.version)
@@ -129,7 +130,7 @@ class TurnProgress(Struct, frozen=True):
 
 
 class Turn(Struct, frozen=True):
-    """The master's order that one member of a rollout upgrades now, or prepares to.
+    """The master's order, in a rollout, that one member upgrade now or get the release ready.
 
     For an upgrade, the rollout holds a slot: the permission to take that member down.
 
@@ -138,8 +139,9 @@ class Turn(Struct, frozen=True):
         attempt: Grows when an operator retries. A step that failed in an earlier attempt then runs
             again.
         abandoned: Whether the member returns to service without the upgrade.
-        restores: Whether the member gets back what it had before its upgrade in this rollout. If
-            `abandoned` is set as well, only the changes made under this order are undone.
+        restores: Whether the member gets back the release that it had before its upgrade in this
+            rollout. If `abandoned` is set as well, only the changes made under this order are
+            undone.
         interrupts: How often an operator has asked to end the running step.
         task: The task, such as `restart`, that runs instead of an installation; otherwise "".
     """
@@ -166,10 +168,13 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         preparing: The orders for members that are getting the release ready, as by a download, or
             have failed to. These members keep serving.
         prepare_only: Whether the rollout ends once every member has prepared.
-        stages_done: How many stages of the strategy are over.
-        on_probation: Whether all members have the version, and only its trial period is left.
+        stages_done: How many stages are over. A stage is a number or percentage of members after
+            which the rollout waits.
+        on_probation: Whether all members have the version, and only its probation is left: the
+            period in which its behaviour is on, but can still be taken back.
         skipped: The members that keep their version.
-        failed: The members that the rollout itself has skipped since it was last resumed.
+        failed: The members that the rollout itself has skipped after a failure, since it was last
+            resumed.
         rolling_back: The members that return to their previous version because they became
             unhealthy. The acting version cannot rise until the rollout ends.
         pause: While it is set, no node upgrade begins. Running ones continue.
@@ -220,7 +225,11 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @cached_property
     def phase(self) -> RolloutPhase:
-        """Whether the rollout is preparing, running, in a trial period, rolling back or aborted."""
+        """The phase of the rollout: preparing, running, on probation, rolling back or aborted.
+
+        On probation, all members have the new release and its behaviour is on, but that behaviour
+        can still be taken back.
+        """
         return derive_phase(
             aborted=self.aborted,
             rollback=self.rollback,
@@ -230,11 +239,11 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @property
     def holds_raise(self) -> bool:
-        """True while this rollout keeps the acting version from rising.
+        """True while this rollout keeps a rise of the acting version from beginning.
 
-        That includes the first step of a rise, in which older releases are barred from joining. A
-        rollout in its trial period (probation) does not prevent that step, because the trial needs
-        it. `commit.lua` has the same rule.
+        A rise begins by barring older releases from joining. That step is needed for a probation,
+        the period in which the new behaviour is on but can be taken back, so a rollout does not
+        prevent it merely by being on probation. `commit.lua` has the same rule.
         """
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
@@ -272,7 +281,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @property
     def mark(self) -> str:
-        """The words that describe finished members in a message, such as "have 2.0"."""
+        """The words, such as "have 2.0", that describe the members this rollout is done with."""
         if self.kind.keeps_versions:
             return f"are done with {self.task!r}"
         return f"have {self.version}"

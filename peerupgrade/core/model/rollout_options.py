@@ -151,7 +151,8 @@ class Strategy:
     def needs_level(self) -> tuple[int, str]:
         """Return the level of the nodes' protocol that the options of this rollout require.
 
-        A master whose release of peerupgrade has a lower level would ignore these options.
+        The protocol has numbered levels. A master whose release of peerupgrade speaks only lower
+        levels would ignore these options.
 
         Returns:
             The level, and the names of the options that need it, joined with commas.
@@ -168,7 +169,8 @@ class Strategy:
     def delays_raise(self) -> bool:
         """True if the acting version must wait some time after the last node has been upgraded.
 
-        That is either a bake time, or a trial period of the new behaviour (probation).
+        The wait is either a bake time, in which the nodes only run the new release, or a probation,
+        in which its new behaviour is on but can still be taken back.
         """
         return self.bake_ms > 0 or self.probation_ms > 0
 

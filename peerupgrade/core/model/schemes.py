@@ -39,7 +39,8 @@ class Scheme:
 
     Attributes:
         name: `pep440`, `semver`, `calver`, `debian` or `list`.
-        releases: For `list`, all versions, oldest first.
+        releases: For the scheme `list`, in which the user names every version, those versions,
+            oldest first.
         are_changes: Whether the list comes from the setting `changes`, which may be empty.
     """
 
@@ -75,20 +76,23 @@ class Scheme:
 
     @property
     def ends(self) -> tuple[str, str]:
-        """The oldest and the newest version that a program with this version list supports.
+        """The oldest and newest version that a program supports, if its versions are a list.
 
-        If the oldest entries were dropped from the list, the oldest supported version is the first
-        one that remains, because the program has no gates for earlier ones any more. Otherwise it
-        is "0", which stands for the time before the first entry.
+        With the scheme `list`, the user names all versions in order, and the last is the newest.
+        The oldest is normally "0", which stands for the time before the first entry. But the user
+        can shorten the list by replacing its first entries with a marker such as `400-dropped`. The
+        oldest supported version is then the first entry after the marker, because the program no
+        longer has gates for earlier versions.
         """
         dropped, releases = _places(self.releases)
         return (releases[0] if dropped else "0"), (releases[-1] if releases else "0")
 
     @property
     def warning(self) -> str:
-        """Advice to shorten the list of versions, once it has half of its permitted length.
+        """A warning that the user's list of all versions is getting too long; otherwise "".
 
-        It is "" for a shorter list.
+        Only the scheme `list` has such a list. The warning appears once the list has used more than
+        half of its permitted characters, and says how to shorten it.
         """
         chars = sum(len(text) + 1 for text in self.releases)
         if chars <= _LIST_CHARS_MAX // 2:
@@ -176,7 +180,8 @@ def parse_scheme(text: str) -> Scheme:
 def are_compatible(scheme: str, other: str) -> bool:
     """True if two stored version schemes order all versions alike.
 
-    They must have the same name, and one version list must continue the other.
+    The schemes must have the same name. With the scheme `list`, in which the user names all
+    versions in order, one list must also be a continuation of the other.
     """
     if scheme.startswith(other) or other.startswith(scheme):
         return True
@@ -188,10 +193,14 @@ def are_compatible(scheme: str, other: str) -> bool:
 
 
 def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
-    """Find the first position at which the version lists of two stored schemes differ.
+    """Find the first position at which two version schemes of the kind `list` disagree.
+
+    In such a scheme, the user names all versions in order. Both arguments are schemes as the
+    cluster record stores them.
 
     Returns:
-        The position and the entry of each list there; None if they agree wherever both have one.
+        The position and the entry of each list there; None if the lists agree at every position
+            that both contain.
     """
     lists = (_places(text.splitlines()[1:]) for text in (scheme, other))
     ours, theirs = (dict(enumerate(releases, dropped + 1)) for dropped, releases in lists)
@@ -202,9 +211,10 @@ def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
 
 
 def latest_scheme(scheme: str, other: str) -> str:
-    """Return whichever of two stored version schemes lists the later versions.
+    """Return whichever of two compatible version schemes reaches up to the newer version.
 
-    If both lists end at the same position, the one with the shorter text is returned.
+    This matters for the scheme `list`, in which the user names all versions in order. If both lists
+    end with the same version, the scheme with the shorter text is returned.
     """
 
     def order(text: str) -> tuple[int, int]:
@@ -215,7 +225,11 @@ def latest_scheme(scheme: str, other: str) -> str:
 
 
 def _places(listed: Sequence[str]) -> tuple[int, Sequence[str]]:
-    """Return how many versions were dropped from a version list, and the remaining ones."""
+    """Split the user's list of all versions into the count of omitted versions and the rest.
+
+    The user can shorten the list by replacing its oldest entries with one marker, such as
+    `400-dropped`. Without a marker, the count is 0.
+    """
     marker = _DROPPED.fullmatch(listed[0]) if listed else None
     return (int(marker[1]), listed[1:]) if marker else (0, listed)
 

@@ -42,7 +42,8 @@ class Service(Enum):
 def service_of(record: ClusterRecord, member: Member) -> Service:
     """Return whether a member serves its clients, or else why it does not.
 
-    With any answer but `SERVING`, it counts towards the number of members that may be down.
+    Unless the result is `SERVING`, the member counts against the limit on how many members may be
+    down at the same time.
     """
     if member.membership is not MembershipState.SERVING:
         return Service.AWAY if member.membership is MembershipState.AWAY else Service.STANDBY
@@ -97,7 +98,8 @@ def may_be_unhealthy(member: Member) -> bool:
 def holds_acting_version(member: Member) -> bool:
     """True if the member's program keeps the acting version from rising (R33).
 
-    That is so if the program is configured to have to be healthy first, and is not known to be.
+    That is so if the member's settings require a healthy program before a rise, and the program is
+    not known to be healthy.
     """
     return member.health is not None and member.health.required and may_be_unhealthy(member)
 

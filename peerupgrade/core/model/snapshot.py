@@ -74,8 +74,9 @@ class Snapshot(Struct, frozen=True, dict=True):
     def verified(self) -> bool:
         """True if the store can be trusted not to have lost writes.
 
-        The cluster record names the server process on which the members last checked it. That must
-        be the process that replied, because a restart or failover can lose writes.
+        A restart or failover of the store can lose writes. So the cluster record names the server
+        process whose data the members last checked against their own disks. The store is trusted
+        only if this snapshot came from the same process.
         """
         return self.record is not None and self.record.identity == self.identity
 
@@ -86,10 +87,10 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @property
     def parts(self) -> Mapping[str, Mapping[str, CollectionView]]:
-        """The counters of documents, by the name of each collection and then of each of its parts.
+        """The document counters of the shared data, by collection name and then by part name.
 
-        A collection of shared data has one part in each partition, or one if there are no
-        partitions.
+        A collection has one part in each partition of the data, or a single part if the data is not
+        partitioned.
         """
         by_collection: dict[str, dict[str, CollectionView]] = {}
         for name, view in self.collections.items():
@@ -161,9 +162,10 @@ def members_by_name(snapshot: Snapshot) -> Sequence[Member]:
 
 
 def is_below_acting(record: ClusterRecord, member: Member) -> bool:
-    """True for a member on standby because its software is older than the acting version.
+    """True if a member may not serve, because its release is older than the acting version.
 
-    It operates again after an upgrade, or after a downgrade of the cluster.
+    Such a member is on standby. It serves again after its own upgrade, or after a downgrade of the
+    cluster.
     """
     older = record.acting is not None and member.installed < record.acting
     return older and member.membership is MembershipState.STANDBY

@@ -77,8 +77,8 @@ class Behaviour(NamedTuple):
 
     Attributes:
         version: The version that the node operates at.
-        provisional: The next version, during its trial period (probation). Behaviour that stores
-            nothing may already follow it.
+        provisional: The next version while it is on probation, and otherwise None. The program may
+            then use those new features that store nothing, so that they can still be taken back.
     """
 
     version: Version

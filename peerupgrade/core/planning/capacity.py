@@ -23,7 +23,7 @@ class PlannedNode(Struct, frozen=True):
         is_reachable: False if its lease has ended or gossip cannot reach it.
         is_master: Whether it is master now.
         hands_over: Whether it passes the role of master to another node before it is taken down.
-        slot_by: Who has permission to take it down; "" if nobody has.
+        slot_by: Who holds its slot, the permission to take it down; "" if nobody does.
         serves: Whether it is reachable, and operates at the acting version.
     """
 
@@ -75,7 +75,7 @@ def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[
 def zone_summaries(
     nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
 ) -> tuple[Zone, ...]:
-    """Count for each zone of a plan its members, those that serve, and the most down at once.
+    """Count per zone the members, the serving members, and the most that may be down at once.
 
     Each of the `groups` has nodes whose upgrades may overlap. `budget` is the rollout's limit on
     nodes that are down at the same time.

@@ -49,10 +49,10 @@ class IntermediateVersion(Struct, frozen=True):
 
     @property
     def exists(self) -> bool:
-        """True if there is room for a stepping stone between the acting and the planned version.
+        """True if any version could serve as an intermediate step towards the planned release.
 
-        A stepping stone must be older than the planned version, yet supported by it. There is none
-        if the planned release supports no older version at all.
+        The intermediate version must be older than the planned release, and supported by that
+        release. There is none if the planned release supports no older version at all.
         """
         return self.at_least < self.below
 
@@ -102,9 +102,10 @@ def refusal_blockers(
 
 
 def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iterator[Blocker]:
-    """Yield the problems that the planning node sees itself, and the store does not.
+    """Yield blockers for problems that the node making a plan knows of, but the store does not.
 
-    These are commands that cannot run, unreachable members, and failed trial conversions.
+    These are upgrade commands that cannot run, unreachable members, and shared data that failed to
+    convert in a dry run.
     """
     yield from request.failing
     yield from (unreachable(node.member.id, 0) for node in nodes if not node.is_reachable)
@@ -131,8 +132,9 @@ def plan_blockers(
 ) -> tuple[Blocker, ...]:
     """Combine everything that would block a planned upgrade, without duplicates.
 
-    That is the blockers in `own`, which the caller has found, the cluster's present blockers that
-    the upgrade would not remove, and those that the planned `rollout` would meet.
+    The result has three sources: the blockers in `own`, which the caller has found; those present
+    blockers of the cluster that the upgrade would not remove; and the blockers that the planned
+    `rollout` would run into.
     """
     unique: dict[tuple[Code, str], Blocker] = {}
     today = [

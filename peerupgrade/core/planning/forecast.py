@@ -34,7 +34,8 @@ from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 class After(StrEnum):
     """What a batch of node upgrades waits for before it begins.
 
-    That is room to take more nodes down, the end of all earlier upgrades, or an operator.
+    It waits until one member of the previous batch is back, until all of them are back, or until
+    all are back and an operator has resumed the rollout.
     """
 
     PLACE = "place"  # until one member of the previous batch is back
@@ -140,8 +141,8 @@ class _Queue:
     def take(self, count: int) -> tuple[tuple[str, ...], After]:
         """Remove the next batch of up to `count` members from the queue.
 
-        The result has their names, and says whether the following batch can begin as soon as there
-        is room in the budget, or must wait for all earlier node upgrades.
+        The result has the members' names, and what the following batch must wait for: either for
+        one member of this batch to be back, or for all earlier node upgrades to end.
         """
         waiting = self._zones[batch_zone(self._rollout, next(iter(self._all.values())))]
         first = waiting.popleft()

@@ -49,9 +49,10 @@ class PlannedConversion(Struct, frozen=True):
 
 
 def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
-    """Return the hooks, such as migrations, that an upgrade to `version` would run once.
+    """Return the hooks, such as migrations, that an upgrade to `version` would run.
 
-    Only those are known that some member already has.
+    A hook is a function that runs once for the cluster. Only hooks that some member has already
+    reported can be listed.
     """
     if not is_formed(snapshot):
         return ()

@@ -13,10 +13,12 @@ from peerupgrade.core.model.versions import Version
 def monitoring_warnings(
     members: Iterable[Member], strategy: Strategy, version: Version | None
 ) -> tuple[str, ...]:
-    """Warn if a rollout lacks health checks, or waiting times after each node and the last.
+    """Return warnings about the safeguards that a planned rollout lacks.
 
-    `members` are those to upgrade. `version` is None if the acting version will not rise
-    afterwards, as with a task.
+    The safeguards are health checks, a wait after each node (soak time), and a wait after the last
+    node before the acting version rises (bake time). `members` are the members to upgrade.
+    `version` is None if the acting version will not rise afterwards, as when the nodes are only
+    restarted.
     """
     upgraded, warnings = list(members), []
     if blind := [member.id for member in upgraded if member.health is None]:
