@@ -89,7 +89,10 @@ class ElectionPhase(StrEnum):
 
 @dataclass(slots=True)
 class Mastership:
-    """One node's part in the election of the master; `epoch` is 0 unless it is master."""
+    """One node's part in the election of the master.
+
+    `epoch` is a number that grows with each new master. It is 0 unless this node is the master.
+    """
 
     node_id: str
     servers: int
@@ -127,9 +130,9 @@ class Mastership:
     def set_eligible(self, now: float, eligible: bool, master: str = "") -> list[Effect]:
         """Start or stop trying to become master; only members are eligible.
 
-        `master` is the last known master. If that is another node, this one first waits for a sign
-        that it still has the lock. Otherwise a thousand nodes that join together would all request
-        a lock that is taken.
+        `master` is the last known master. If that is another node, this node first waits to see
+        whether that master is still renewing its lock. Otherwise a thousand nodes that join
+        together would all request a lock that is taken.
         """
         if eligible == self.eligible:
             return []
@@ -170,7 +173,11 @@ class Mastership:
         return effects
 
     def lock_replied(self, now: float, server: int, round_: int, reply: LockReply) -> list[Effect]:
-        """Count a lock server's reply as a vote, and act once the round is decided."""
+        """Count one lock server's reply to a request to take or extend the master's lock.
+
+        Each such request goes to all lock servers, and `round_` is its number. The node acts as
+        soon as it is clear whether a majority has granted the request.
+        """
         self.epoch_known = max(self.epoch_known, reply.epoch)
         if round_ != self._round:
             return []

@@ -30,8 +30,9 @@ from peerupgrade.core.model.snapshot import Snapshot
 def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | None:
     """Return the request to exclude the next member whose lease has ended, if there is one.
 
-    Both times are on the store's clock. Each member gets a whole lease to renew from `since_ms`,
-    which is when this master first read the store, or noticed a jump of that clock.
+    Both times are on the store's clock. `since_ms` is when this master first read the store, or
+    noticed a jump of that clock. No member is excluded until the full length of its lease has
+    passed since then, so that it has time to renew.
     """
     record = snapshot.record
     # A store that may have lost writes may also have lost renewals (R16).

@@ -88,7 +88,11 @@ _DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clo
 
 @dataclass(slots=True)
 class Master:
-    """The work of the master: reads the store, decides and commits. Idle while `epoch` is 0."""
+    """The work of the master: reading the store, making decisions and writing them back.
+
+    `epoch` is a number that grows with each new master. It is 0, and this object is idle, while the
+    node is not the master.
+    """
 
     timers: Timers
     quarantine_s: float = 5.0
@@ -174,7 +178,10 @@ class Master:
         return self.decide(now)
 
     def receive_members(self, now: float, messages: Sequence[MemberMessage]) -> list[Effect]:
-        """Apply messages about members to the master's copy, and decide again if that may help."""
+        """Apply messages about changed members to the master's copy of the store's state.
+
+        The master then looks for its next decision, if the changes may have made one possible.
+        """
         acknowledged = [message for message in messages if isinstance(message, FloorAcknowledged)]
         self.acknowledged += tuple(acknowledged)
         self._awaited = still_awaited(self._awaited, [message.id for message in messages])
@@ -196,7 +203,7 @@ class Master:
         return []
 
     def receive_record(self, now: float, record: ClusterRecord) -> list[Effect]:
-        """Put a broadcast cluster record into the master's copy, and decide again.
+        """Put a broadcast cluster record into the master's copy of the store, and decide again.
 
         Such a record comes from an operator's command, for example.
         """
@@ -492,8 +499,8 @@ class Master:
 
         Members send these acknowledgements directly to the master, so the store does not have them.
         The master keeps them and applies them again to each snapshot that it reads. It drops only
-        those for earlier versions, because one can arrive before the master has seen the store
-        accept its announcement.
+        acknowledgements of earlier rises. Those of a rise that the snapshot does not show yet are
+        kept, because they can arrive before the store's reply to the master's announcement.
         """
         record = snapshot.record
         if record is not None and self.acknowledged:
@@ -519,11 +526,11 @@ class Master:
         return self._call(ReadSnapshot())
 
     def _wait(self, now: float, snapshot: Snapshot) -> list[Effect]:
-        """Keep the master busy or waiting, when it has no decision to make now.
+        """Do the master's background work, or set a timer, when no decision is possible now.
 
-        It checks whether shared data is converted, or moves data to new partitions, if either is
-        due. Otherwise it sets a timer: to poll the store for changes that are not broadcast, or for
-        the next deadline.
+        The background work is to check whether all shared data is converted, or to move data to new
+        partitions, if either is due. The timer is for polling the store for changes that are not
+        broadcast, or for the next deadline.
         """
         if is_data_pending(snapshot):
             request = self.conversion.next_request(

@@ -24,7 +24,8 @@ _LEVEL = 2  # masters below this protocol level do not understand direct acknowl
 class Announcement(Struct, frozen=True):
     """This member's acknowledgement that the acting version is about to rise.
 
-    To save time, the cluster record that announced it is at first not saved to disk.
+    The master announces the rise in a cluster record. To save time, the member acknowledges that
+    record without first writing it to disk.
     """
 
     revision: int  # the revision of the record that announced the raise
@@ -32,11 +33,19 @@ class Announcement(Struct, frozen=True):
     at_s: float
 
     def is_of(self, record: ClusterRecord) -> bool:
-        """True if `record` is the very cluster record whose announcement was acknowledged here."""
+        """True if `record` is the one in which the master announced the acknowledged rise.
+
+        The rise is that of the acting version. Records are compared by their revision and their
+        master's number (epoch).
+        """
         return record.revision == self.revision and record.epoch == self.epoch
 
     def is_overdue(self, now_s: float) -> bool:
-        """True if the announced rise of the acting version has stalled, so it should be saved."""
+        """True if an announced rise of the acting version is taking longer than usual.
+
+        The node should then write the announcing cluster record to disk, which it had put off to
+        save time.
+        """
         return now_s >= self.at_s + _USUAL_S  # mutant: R19c
 
 

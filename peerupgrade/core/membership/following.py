@@ -65,10 +65,10 @@ _FROM_PEER = "the store has not confirmed it since its start; a peer has told it
 
 
 class Following(Knowledge):
-    """The part of a node's membership that acts on what the node knows.
+    """The part of a node that keeps the store, the node's disk and its program in step.
 
     It sends the next request to the store, saves newer cluster records, and switches the program to
-    their acting version.
+    the acting version in those records.
     """
 
     __slots__ = ()
@@ -134,10 +134,11 @@ class Following(Knowledge):
 
     @property
     def _is_draining(self) -> bool:
-        """True while the program may still use behaviour that the saved cluster record has ended.
+        """True while the program may still behave in a way that the cluster has moved on from.
 
-        That is so during a switch of versions, and until the operations that began before it have
-        ended.
+        That behaviour belongs to a previous acting version, or to a next version that was turned on
+        provisionally and then taken back. The result stays true until the program has switched, and
+        the operations that began before the switch have ended.
         """
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
@@ -204,8 +205,8 @@ class Following(Knowledge):
     def _with_admission(self, incarnation: int, token: str) -> PersistedState:
         """Return the node's state to save, with the facts of its admission added.
 
-        These are the number of its registration, the token that it was admitted with, and the
-        store.
+        These are the number of the node's registration (incarnation), the random token with which
+        it was admitted, and the address of the store that admitted it.
         """
         store = self.config.store
         return replace(self.disk.newest, incarnation=incarnation, admitted_token=token, store=store)
@@ -267,16 +268,21 @@ class Following(Knowledge):
 
     @property
     def _is_told_before_verification(self) -> bool:
-        """True if the store is not trusted yet, and another node has told this one the version.
+        """True if the store is not trusted yet, but another node has sent the acting version.
 
-        A store that may have lost writes can stay untrusted for a whole lease. An ephemeral node
-        (one in a container) does not wait so long, and uses the acting version from the other node
-        (R53).
+        A store that may have lost writes can stay untrusted for as long as a member's lease lasts.
+        An ephemeral node (one in a container) does not wait that long, and uses the acting version
+        from the other node (R53).
         """
         return self.peer_record is not None and self.view is not None and not self.view.verified
 
     def _prepare_unconfirmed(self) -> list[Effect]:
-        """Tell the program the last known version, if it may run before the store answers."""
+        """Switch the program to the last known acting version while the store is unavailable.
+
+        This lets the program run before the store has admitted the node. The version comes from the
+        node's disk, or from another node. Nothing happens unless the node is allowed to start its
+        program without the store's confirmation.
+        """
         record, last = self.persisted_state.record or self.peer_record, self.switch.last
         is_waiting = self.store_failed_s is not None or self._is_told_before_verification
         if not is_waiting or self.switch.switching is not None:

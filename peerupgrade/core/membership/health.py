@@ -50,8 +50,8 @@ class Probing(FormerDataclass, frozen=True):
         failures: Consecutive failures that make the program unhealthy.
         successes: Consecutive successes that make it healthy.
         wait_s: The seconds that the program may take to become healthy after a node upgrade.
-        window: The number of latest answers to which the ratio applies.
-        ratio: The required share of successes among them, from 0 to 1.
+        window: How many of the latest probes count for `ratio`.
+        ratio: The required share of successes among those probes, from 0 to 1.
         required: Whether the acting version may rise only while the program is healthy.
     """
 
@@ -281,10 +281,11 @@ class Prober:
         return [*effects, *self.membership.request_next(now)]
 
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
-        """True if the store should be told of a new explanation or restart count of the program.
+        """True if a change in the details of a program's health should be sent to the store.
 
-        This applies when the health state itself has not changed. A changed explanation is reported
-        only from time to time.
+        The details are the note that explains the health, and the number of restarts. Call this
+        only if the state itself, such as healthy or unhealthy, is unchanged. Changed details of a
+        program that is not healthy are sent only from time to time.
         """
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:

@@ -107,7 +107,11 @@ class Knowledge:
 
     @property
     def provisional(self) -> Version | None:
-        """The next version, while its behaviour is on for a trial period; otherwise None."""
+        """The next acting version, if its behaviour is already on provisionally; otherwise None.
+
+        That is so during probation, a period before the acting version rises in which the new
+        behaviour can still be taken back.
+        """
         return self.switch.provisional
 
     @property
@@ -151,7 +155,7 @@ class Knowledge:
 
     @property
     def is_unconfirmed(self) -> bool:
-        """True while the program runs although no store has confirmed this start of its node."""
+        """True while the program runs although the store has not yet admitted the started node."""
         return self.switch.last is not None and self._may_run_unconfirmed
 
     @property
@@ -234,8 +238,8 @@ class Knowledge:
 
         A serving member uses the record on its disk. Any other node does not save records, so it
         uses the newest one that it knows, and thus still learns of newer ones to show to operators.
-        The result is None if there is no record, or if such a node's record is not from the store
-        that confirmed the node.
+        The result is None if there is no record, or if a node that does not serve knows only a
+        record that it cannot trust, such as one from before the store lost writes.
         """
         if self.registration.member_state is MembershipState.SERVING:
             return self.persisted_state.record
@@ -244,10 +248,10 @@ class Knowledge:
 
     @property
     def origin(self) -> Origin | None:
-        """The membership and acting version that this node's writes to shared data carry.
+        """The identity and acting version with which this node labels its writes to shared data.
 
-        The store refuses a write if either is outdated (R8). The result is None while the node may
-        not write.
+        The store refuses a write if the node is no longer that member, or if the acting version has
+        changed (R8). The result is None while the node may not write.
         """
         record, operating = self.persisted_state.record, self.operating
         if not self.registration.registered or operating is None or record is None:
@@ -262,10 +266,11 @@ class Knowledge:
         )
 
     def accepts_record(self, record: ClusterRecord) -> bool:
-        """True if a cluster record comes from the store that has confirmed this node (R24).
+        """True if a cluster record is from the same store state that admitted this node (R24).
 
-        The record must be of the same cluster. And the store must not have been checked for lost
-        writes again since the confirmation, as happens after a restart or failover.
+        The record must belong to the node's cluster. In addition, the store must not have been
+        checked for lost writes, as happens after a restart or failover, since it last confirmed the
+        node's membership.
         """
         known = self.record
         return (

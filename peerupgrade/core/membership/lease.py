@@ -27,11 +27,17 @@ class Lease:
     returns_until_s: float = 0.0  # operations wait for the next admission until then
 
     def renew(self, asked_s: float) -> None:
-        """Extend the lease, counting from `asked_s`, when the confirmed request was sent."""
+        """Extend the membership lease, because the store has confirmed a request of this node.
+
+        The lease counts from `asked_s`, the time at which that request was sent.
+        """
         self.deadline_s = asked_s + self.duration_s
 
     def expect_return(self, now: float) -> None:
-        """Let operations wait a few seconds, because the node should be admitted in a moment."""
+        """Note that the store is expected to admit this node within a few seconds.
+
+        During that time, the program's operations wait for the node instead of failing.
+        """
         self.returns_until_s = now + _RETURN_S
 
     def has_lapsed(self, now: float) -> bool:

@@ -102,9 +102,9 @@ class Persistence:
     def adopt_token(self, token: str) -> list[Effect]:
         """Save to disk that the store has admitted this node under the token of an earlier start.
 
-        A token is a random secret that identifies one start of a node. The store can carry out the
-        request of an earlier start late. That start's token then proves that the node owns its
-        name.
+        A token is a random secret that identifies one start of a node. A request to join from an
+        earlier start can reach the store late, and register the node under the earlier token. The
+        node then needs that token to prove that the member's name is its own.
         """
         state = self.newest
         return self.save(

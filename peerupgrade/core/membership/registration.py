@@ -84,10 +84,10 @@ class Registration:
         registered: Whether the store has this process as a member.
         member_state: Whether the node serves, waits on standby or is out of service.
         admit_again: Whether the node must be admitted again, for example with other versions.
-        attached_in: Identifies the last time that the store was checked for lost writes, and the
-            node sent it the state from its disk.
-        confirmed: Identifies the store's check for lost writes that was the latest one when it
-            confirmed this registration.
+        attached_in: The store is checked whenever it may have lost writes. This identifies the last
+            check for which the node sent the state from its disk.
+        confirmed: Identifies the latest such check at the time when the store confirmed this
+            registration.
         refused_at: The cluster record under which a request was refused. The request is not
             repeated until the record changes.
         reported: The state that the store has confirmed.
@@ -154,10 +154,11 @@ class Registration:
         return is_new
 
     def attached(self, member: Member, view: View) -> bool:
-        """Note that the store got the state from this node's disk, to make up for lost writes.
+        """Note that the store has answered the upload of the state on this node's disk.
 
-        The result is True if that has registered the node, and False if the store was already
-        trusted again and needed nothing.
+        A node uploads that state when the store may have lost writes. The result is True if the
+        upload has registered the node, and False if the store was already trusted again and did not
+        need the upload.
         """
         self.attached_in = self.confirmed = view.verification
         if view.verified:
@@ -229,10 +230,10 @@ class Registration:
         return make_report(facts.config, incarnation, generation, away, number)
 
     def _has_attached(self, view: View) -> bool:
-        """True if the node need not send the store its saved state, to make up for lost writes.
+        """True if this node need not upload its saved state to a store that may have lost writes.
 
-        Either the node has already sent that state, or the store has refused it and has not changed
-        since. `view` is the store's latest reply.
+        Either the node has already sent that state, or the store has refused the upload and has not
+        changed since. `view` is the store's latest reply.
         """
         attached = self.attached_in == view.verification != 0
         lost = view.verified  # the store claims to be complete, but knows less than this node

@@ -66,9 +66,9 @@ def acknowledged_revision(
 
     The master waits until all members know of four kinds of changes: a coming rise of the acting
     version (R19), a newer protocol between nodes (R36), a new number of data partitions (R39), and
-    the withdrawal of a version that was on trial (R37). The node acknowledges the newest of them
-    once it is on disk. A withdrawal is not acknowledged while `draining` is true, which means that
-    operations of the withdrawn version still run.
+    the withdrawal of a version whose behaviour was on provisionally (R37). The node acknowledges
+    the newest of these changes once that change is on its disk. A withdrawal is not acknowledged
+    while `draining` is true, which means that operations of the withdrawn version still run.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
@@ -87,8 +87,8 @@ def reported_health(
     """Return the program's health as the node reports it to the store.
 
     A node can ask for a bake time, for which a release must run before the acting version rises.
-    Masters below protocol level 4 ignore that. To make them wait, a healthy program with a newer
-    release is reported as not ready (R50).
+    Masters with an old release of peerupgrade (below protocol level 4) ignore that request. To make
+    them wait anyway, a healthy program with a newer release is reported as not ready (R50).
     """
     if not config.bake_ms or record is None or record.level >= levels.BAKE_TIME:
         return health

@@ -42,9 +42,9 @@ def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
 def last_behaviour(membership: Membership) -> Behaviour | None:
     """Return the versions by which gates answer while the node does not operate.
 
-    These are the last versions that the program was told, or None if there were none. They are
-    lowered only if the node has since learned of a downgrade, or that a version on trial was taken
-    back.
+    The result is what the program was last told, or None if it was never told a version. It is
+    lowered only if the node has since learned of a downgrade, or has learned that the next
+    version's provisional behaviour was taken back.
     """
     last, record = membership.switch.last, membership.newest_record
     if last is None or record is None or record.acting is None:
@@ -65,9 +65,10 @@ def is_returning(membership: Membership, now: float) -> bool:
 
 
 def is_held_out(membership: Membership) -> bool:
-    """True if the store does not let this node serve for a reason that lies with the node.
+    """True if the store keeps this node from serving because of a problem with the node itself.
 
-    An example is a release that does not fit the cluster. Merely having to wait does not count.
+    An example is a release that does not fit the cluster. The result is false if the node only has
+    to wait, for example for a new cluster to form.
     """
     return membership.rule not in _HARMLESS_RULES
 

@@ -130,9 +130,10 @@ class Membership(Following):
         return self._prepare_unconfirmed()
 
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
-        """Suspend this node if the broadcast exclusion is its own.
+        """Suspend this node if a broadcast says that it was excluded from the cluster.
 
-        The excluded registration never operates again (S8).
+        The broadcast names a member and the number of its registration (`incarnation`); both must
+        be this node's. An excluded registration never operates again (S8).
         """
         if (
             node_id != self.config.id
@@ -161,7 +162,8 @@ class Membership(Following):
     def installed_changed(self, now: float, found: InstalledChanged) -> list[Effect]:
         """Handle newly installed software: ask the store to admit the node with its versions.
 
-        The node is suspended first if that software may not operate until then.
+        If the node must not operate with the new software before that admission, it is suspended
+        first.
         """
         installed, lowest, before = found.installed, found.lowest, self.config
         scheme = found.scheme or before.scheme
@@ -449,10 +451,10 @@ class Membership(Following):
         return self._suspend(NodeState.SUSPENDED, reason) + self.disk.begin_new_start()
 
     def _forget_record(self, view: View) -> list[Effect]:
-        """Drop the cluster record on this node's disk, and join the cluster that the store has.
+        """Drop the cluster record on this node's disk, and join the store's cluster afresh.
 
-        An ephemeral node, one in a container, does so if the store has lost the record that it
-        knows.
+        An ephemeral node, one in a container, does so if the store has lost the record that the
+        node had saved.
         """
         known, stored = self.persisted_state.record, view.record
         effects: list[Effect] = []

@@ -59,8 +59,8 @@ class OperatingState:
         """Start the program's callbacks that switch it to a version.
 
         The callbacks are also told the previous version, which is normally the one that the node
-        operates at. `owed_from` replaces it when an earlier switch that did not succeed is
-        repeated.
+        operates at. When a failed or interrupted switch is repeated, `owed_from` is passed as the
+        previous version instead.
         """
         if not self.failures:
             self.began_s = now_s
@@ -106,10 +106,11 @@ class OperatingState:
         return [Operate(version, ""), Drain(Behaviour(version), self.attempt)]
 
     def behave(self, provisional: Version | None) -> list[Effect]:
-        """Turn the trial behaviour of the next version on, or with None turn it off.
+        """Turn on the provisional behaviour of the next version, or with None turn it off.
 
-        `provisional` is that next version. Operations that began earlier keep their behaviour, and
-        the node waits for their end (R37).
+        `provisional` is that next version. Its behaviour is provisional because the acting version
+        has not risen yet, so it can still be taken back. Operations that began earlier keep their
+        behaviour, and the node waits for them to end (R37).
         """
         if self.version is None or provisional == self.provisional:
             return []
@@ -138,10 +139,11 @@ class OperatingState:
 
 
 def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None:
-    """Return the version from which the program's callbacks must repeat a switch; or None.
+    """Return the starting version of a version switch that must be repeated; or None.
 
-    Callbacks that failed or were interrupted may have done half of their work. So they run again,
-    even if the node operates at the acting version by now (R44).
+    A switch runs the program's callbacks. Callbacks that failed or were interrupted may have done
+    half of their work. So they run again, even if the node operates at the acting version by now
+    (R44).
     """
     if state.record is None or switch.version is None or switch.version != state.record.acting:
         return None

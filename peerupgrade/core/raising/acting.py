@@ -141,7 +141,8 @@ class Decision(Struct, frozen=True):
     Attributes:
         inputs: What the decision was made from, for the history.
         proves_data: Whether this write serves to prove that the store's replicas have all converted
-            data. They do once they confirm it, because that data was written earlier.
+            data. The data was written earlier, so a replica that confirms this write also has the
+            data.
         needs_partitions: Whether the replicas of all partitions of shared data must first confirm
             all earlier writes.
     """
@@ -292,7 +293,8 @@ def _continue_repartition(
 def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     """Return the cluster record for a store that is trusted again after it may have lost writes.
 
-    Whatever the lost writes may have made untrue is reset, such as a running bake time.
+    Any progress that the lost writes may have made invalid is reset. An example is a running bake
+    time, the wait before the acting version rises.
     """
     if record.bake is not None:  # R50: it may have lost a member with an older release
         record = replace(record, bake=None)
@@ -373,9 +375,11 @@ def _continue_raise(
 
 
 def _withdraw_floor(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
-    """Give up raising the acting version, so that older releases may join again.
+    """Return the next decision in giving up an announced rise of the acting version.
 
-    If the new behaviour is already on for a trial, every node must turn it off first (R37).
+    The last decision lowers the admission floor, so that older releases may join again. If the next
+    version's behaviour is already on provisionally (probation), an earlier decision cancels that.
+    The result is then None until every node has turned the behaviour off (R37).
     """
     if record.probation is not None:
         return Decision(

@@ -75,16 +75,20 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | Non
 
 
 def bake_passes_at_ms(bake: Bake, since_ms: int) -> int:
-    """Return when the wait before a higher acting version, the bake time, may end.
+    """Return the earliest time at which the master may declare a bake time over.
 
-    `since_ms` is when this master first read the store. A new master waits a few seconds, because
-    an older release may be about to join.
+    A bake time is how long all members must run a release before the acting version rises.
+    `since_ms` is when this master first read the store. A new master waits a few seconds even if
+    the time is up, because a node with an older release may be about to join.
     """
     return max(bake.ends_at_ms, since_ms + min(_GRACE_MS, bake.ends_at_ms - bake.began_at_ms))
 
 
 def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
-    """Yield a blocker while members must run the release longer before the version rises."""
+    """Yield a blocker if the next version's bake time has not passed yet.
+
+    A bake time is how long all members must run a release before the acting version rises.
+    """
     record, target = snapshot.record, _baked_version(snapshot)
     if record is None or target is None or record.is_raising:
         return
@@ -94,7 +98,11 @@ def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
 
 
 def _baked_version(snapshot: Snapshot) -> Version | None:
-    """Return the next acting version, if a member asks for a waiting time before it."""
+    """Return the version that needs a bake time before it becomes the acting version; or None.
+
+    A bake time is how long all members must run a release first. The result is None unless every
+    member has a release above the acting version, and some member asks for a bake time.
+    """
     record, installed = snapshot.record, groups.by_installed(snapshot)
     if record is None or record.acting is None or not installed:
         return None
@@ -117,7 +125,10 @@ def _is_not_ready(member: Member) -> bool:
 
 
 class EndBake(Struct, frozen=True):
-    """The command to let the acting version rise before the waiting time is over."""
+    """The command to end the bake time early.
+
+    The bake time is how long all members must run a release before the acting version rises.
+    """
 
     by: str
     reason: str = ""

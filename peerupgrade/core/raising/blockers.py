@@ -127,7 +127,11 @@ def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
 
 
 def is_switch_refused(snapshot: Snapshot) -> bool:
-    """True if a program has failed to switch in a downgrade, which may then be undone (R47)."""
+    """True if a member's program has failed to switch to the lower version of a downgrade.
+
+    The result is true only while the master can still undo that downgrade by raising the acting
+    version again (R47).
+    """
     record = snapshot.record
     return record is not None and any(
         _refuses_downgrade(snapshot, record, member) for member in _blocking_members(snapshot)
@@ -435,8 +439,8 @@ def partition_blockers(snapshot: Snapshot) -> list[Blocker]:
 def stored_formats(snapshot: Snapshot) -> list[Version]:
     """Return the formats of all documents of shared data, the oldest first.
 
-    Even a new cluster can have documents, because partitions keep them when its own store has lost
-    everything.
+    Even a new cluster can have documents, because partitions on other servers keep theirs when the
+    cluster's own store has lost everything.
     """
     scheme = snapshot.record.scheme if snapshot.record is not None else ""
     formats = {format_ for view in snapshot.collections.values() for format_ in view.counts}

@@ -53,12 +53,14 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
 def answering_members(
     snapshot: Snapshot, acknowledged: Iterable[FloorAcknowledged]
 ) -> frozenset[str] | None:
-    """Return the members that must confirm the master's announcement or change of a version.
+    """Return the members whose answer the master awaits after it has written a version change.
 
-    It is a shortcut for the moment after that write, and ignores all other blockers. `snapshot` has
-    the cluster record that the master has just written. Members whose acknowledgement is already in
-    `acknowledged` are left out. None means that there is nobody in particular to wait for, so the
-    master must decide again after every change.
+    They must acknowledge that the acting version is about to rise, or confirm that they have
+    switched to a new acting version. This function is a shortcut for the moment after that write,
+    and ignores all other blockers. `snapshot` has the cluster record that the master has just
+    written. Members whose acknowledgement is already in `acknowledged` are left out. None means
+    that there is nobody in particular to wait for, so the master must decide again after every
+    change.
     """
     record = snapshot.record
     if not has_formed(record) or record.rollout or record.repartition:

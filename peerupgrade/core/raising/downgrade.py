@@ -125,7 +125,8 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
 def _is_requested_by_rollout(record: ClusterRecord) -> bool:
     """True if a rollout has asked to lower the acting version, rather than an operator directly.
 
-    A rollout of an older release does that once all members have got that release ready.
+    A rollout that installs an older release makes this request once all members have got the
+    release ready, for example by downloading it.
     """
     is_preparing = record.rollout is not None and record.rollout.phase is RolloutPhase.PREPARING
     return is_preparing and record.downgrade is not None
@@ -172,7 +173,12 @@ def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[O
 
 
 def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
-    """Yield an obstacle to a downgrade for hooks, such as migrations, that ran or soon may."""
+    """Yield an obstacle for each version whose hooks rule out a downgrade to `target`.
+
+    Hooks are functions, such as migrations, that run once for the cluster and cannot be undone.
+    Those of the versions above `target`, up to `acting`, count if they have run or if a member has
+    them.
+    """
     hooks = {
         (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
     }

@@ -48,9 +48,11 @@ def next_level(snapshot: Snapshot) -> int | None:
 
 
 def level_laggards(snapshot: Snapshot) -> list[str]:
-    """List the members that delay the next protocol level by not confirming the current one.
+    """List the members that keep the cluster from moving to the next protocol level.
 
-    The list is empty unless all members speak a higher level.
+    The protocol between nodes has numbered levels, and the cluster moves on only when every member
+    has confirmed the current level. The list has the members that have not confirmed it. It is
+    empty unless every member's release of peerupgrade speaks a higher level.
     """
     record = snapshot.record
     if record is None or not _speaks_higher_level(snapshot, record):

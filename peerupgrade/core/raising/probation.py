@@ -25,9 +25,11 @@ from peerupgrade.core.reasons.member_reasons import not_withdrawn
 
 
 def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> ClusterRecord:
-    """Return the cluster record that turns the next version's behaviour on for a trial.
+    """Return the cluster record with a probation of the next version begun.
 
-    It also bars the newer formats of documents, so that the older release can still return.
+    During probation, members turn on that version's behaviour provisionally, before the acting
+    version rises. Documents must not be written in its newer formats, so that the older release can
+    still return.
     """
     newer = {
         format_.text
@@ -40,21 +42,30 @@ def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> Cl
 
 
 def probation_ends_at_ms(record: ClusterRecord) -> int:
-    """Return when the next version's trial period ends, by the store's clock; 0 if none runs."""
+    """Return when the running probation ends, by the store's clock; 0 if none is running.
+
+    Probation is a period before the acting version rises in which the next version's behaviour is
+    on, but can still be taken back.
+    """
     if record.probation is None or record.rollout is None or not record.awaits_probation:
         return 0
     return record.probation.began_at_ms + record.rollout.strategy.probation_ms
 
 
 def withdraw_probation(record: ClusterRecord) -> ClusterRecord:
-    """Return the cluster record that makes every member end the next version's trial."""
+    """Return the cluster record with its probation cancelled.
+
+    During probation, the next version's behaviour is on provisionally, before the acting version
+    rises. Members that receive this record turn that behaviour off again.
+    """
     return replace(record, probation=None, withdrawn_revision=record.revision + 1)
 
 
 def withdrawal_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return a blocker for each member that may still behave as a withdrawn version.
+    """Return a blocker for each member that has not confirmed that a probation was cancelled.
 
-    Older releases must not join until all have ended that provisional behaviour (R37).
+    During probation, the next version's behaviour is on provisionally. Older releases must not join
+    until every member has turned that behaviour off again (R37).
     """
     record = snapshot.record
     if record is None or not record.is_raising or record.probation is not None:
