@@ -122,10 +122,10 @@ class Converter:
     def _is_forgotten(self, format_: Version | None) -> bool:
         """True for a format so old that all its documents should have been converted already.
 
-        Such a format is older than the data version, which promises that no older data is left. It
-        can reappear only if a server has lost writes. Converting such a document is still
-        attempted, although no member need support its format. If that fails, the document is set
-        aside, and an operator is told.
+        Such a format is older than the data version, the oldest version whose formats shared data
+        is supposed to have. The format can reappear only if a server has lost writes. The node
+        still tries to convert such a document, although no member is required to support the
+        format. If that fails, the document is set aside, and an operator is told.
         """
         return format_ is not None and self._oldest is not None and format_ < self._oldest
 

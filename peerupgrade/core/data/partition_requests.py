@@ -132,8 +132,8 @@ def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> Cluste
     """Choose which of two cluster records to use for finding the servers of shared data.
 
     `record` was just received, and `known` is the one used so far. The newer one is chosen. If the
-    store has lost writes, `known` can be newer than what the store now sends. It then stays in use
-    until the store is trusted again, or another cluster has formed there.
+    store has lost writes, `known` can be newer than what the store now sends. `known` then stays in
+    use until the store is trusted again, or another cluster has formed in the store.
     """
     if known is None:
         return record
@@ -230,7 +230,8 @@ def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
 def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord | Reply]:
     """Read the current cluster record, and copy it to the data partition `place`, if given.
 
-    The result is the record, or else the reply that came instead.
+    The result is the record. If the record could not be read or copied, the result is the server's
+    reply, such as a failure.
     """
     if place is None:
         reply = yield from _ask(None, ReadRecord())
@@ -305,9 +306,10 @@ def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
 
 
 class _Position(Struct, frozen=True):
-    """The position of a scan in a group of partitions, which begins with number `first`.
+    """How far a scan of shared data has got in the group of partitions that it reads together.
 
-    `cursors` has one cursor for each of them, which is `_COMPLETE` after its last document.
+    The group begins with partition number `first`. `cursors` has one cursor for each partition of
+    the group; a cursor is `_COMPLETE` once its partition has been read to the end.
     """
 
     layout: Layout
@@ -596,10 +598,12 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
 
 
 def _commit(request: Commit) -> Dialogue[Reply]:
-    """Write a master's decision to the store, after sending it to the data partitions if needed.
+    """Write the master's decision, a new cluster record, to the store.
 
-    The write fails if one of these partitions does not answer, or has another server by now. The
-    reply calls it durable only if the replicas of the store and of these partitions are up to date.
+    If the request names partitions of shared data, the record is first sent to them. The write
+    fails if one of these partitions does not answer, or has moved to another server process. The
+    reply marks the write as durable only if the replicas of the store and of these partitions are
+    up to date.
     """
     durable = True
     if request.partitions:
@@ -618,11 +622,11 @@ def _commit(request: Commit) -> Dialogue[Reply]:
 
 
 def _announce(request: SetRepartition) -> Dialogue[Reply]:
-    """Write the request for a new number of data partitions, unless these are already in use.
+    """Write an operator's request to change the number of partitions of the shared data.
 
-    The new partitions can be in use if the store has lost its record of an earlier change. The
-    request is refused then, because they would keep their old documents, and ignore the copies of
-    newer ones.
+    The request is refused if the partitions that it would create are already in use, which can
+    happen if the store has lost its record of an earlier change. Those partitions would keep their
+    old documents, and ignore the newer documents that are copied to them.
     """
     view = yield from _ask(None, ReadRecord())
     if not isinstance(view, View) or view.record is None or view.record.repartition is not None:

@@ -206,10 +206,10 @@ def has_command(member: Member, phase: str) -> bool:
 
 
 def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
-    """True if the due run-once work, such as migrations, is of two kinds that no master can mix.
+    """True if the due hooks exist both as agents' commands and as programs' functions.
 
-    Some members are agents that have it as a command, and others are programs that have it as
-    functions. The master runs this work, and can run only its own kind.
+    Hooks, such as migrations, run once for the cluster. The master runs them, and can run only the
+    kind that it has itself, so no master could run them all.
     """
     kinds = {
         has_command(member, job.phase)

@@ -11,7 +11,10 @@ _TRIPS = 2  # a conversion reads and writes each document
 
 
 class Failure(Struct, frozen=True):
-    """A document that a trial could not convert, or that differed after converting it back."""
+    """A document that failed in a dry run of converting shared data to another format.
+
+    Either it could not be converted, or it differed from the original after being converted back.
+    """
 
     key: str
     format: str

@@ -22,10 +22,10 @@ def with_unreachable_members(
 ) -> list[Blocker]:
     """Return the blockers, with one added for each member that gossip counts as failed.
 
-    Gossip is the nodes' pinging of each other. Its failed members are reported even if no upgrade
-    is in progress. A member that is being upgraded may be rebooting, so it is reported only after a
-    while. If one of the given blockers is about an unresponsive member, its start time is moved up
-    to when that member was last heard.
+    Gossip is the nodes' pinging of each other. Members that it counts as failed are reported even
+    if no upgrade is in progress. A member that is being upgraded may be rebooting, so it is
+    reported only after a while. If one of the given blockers is about an unresponsive member, the
+    blocker is shown as beginning no earlier than when that member was last heard.
     """
     shown, named = [], set[str]()
     for blocker in blockers:
@@ -66,7 +66,11 @@ def _gone_since_ms(member: Member, gossip: GossipView, now_ms: int) -> int:
 
 
 def with_gossip_evidence(blockers: Iterable[Blocker], gossip: GossipView) -> list[Blocker]:
-    """Extend each blocker about a member with what gossip knows about its reachability."""
+    """Add to each blocker about a member whether that member answers other nodes' pings.
+
+    The text comes from gossip, which tracks these pings. Nothing is added for a member that
+    answers.
+    """
     shown = []
     for blocker in blockers:
         seen = gossip.evidence(blocker.subject) if blocker.code.has(Trait.MEMBER) else ""

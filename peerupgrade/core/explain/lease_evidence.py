@@ -60,6 +60,10 @@ def _with_late_renewal(blocker: Blocker, member: Member, now_ms: int) -> Blocker
 
 
 def _is_late(member: Member, now_ms: int) -> bool:
-    """True if less than half of a member's lease is left, although it renews after a third."""
+    """True if a member is late in renewing its lease, because less than half of it is left.
+
+    A member normally renews when a third of the lease has passed. A member that is out of service
+    (away) is never late.
+    """
     left_ms = member.lease_until_ms - now_ms
     return member.membership is not MembershipState.AWAY and left_ms < member.lease_ms / 2

@@ -119,10 +119,10 @@ def new_blockers(
 ) -> Iterator[tuple[Notification, Notified]]:
     """Yield a notification for each new blocker that has lasted for `blocked_s`.
 
-    Each is paired with the entries to add to `notified`, the notes on what was sent, once it is
-    delivered. Blockers that differ only in their node share one notification. So do all blockers of
-    one kind, if they have too many different texts. Blockers that should end by themselves are left
-    out, unless they are overdue.
+    `notified` is the store's notes on which notifications were sent. Each notification is paired
+    with the entries to add to those notes once it has been delivered. Blockers that differ only in
+    their node share one notification. So do all blockers of one kind, if they have too many
+    different texts. Blockers that should end by themselves are left out, unless they are overdue.
     """
     waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
     new = {key: blocker for key, blocker in waiting if key not in notified}
@@ -189,7 +189,10 @@ def failed_notifications(notified: Notified) -> list[Notification]:
 
 
 def refusals(notified: Notified) -> list[str]:
-    """Return why notifications have failed, in the words of their receiver."""
+    """Return the reason that the receiver gave for each notification that was not delivered.
+
+    `notified` is the store's notes on which notifications were sent, and which have failed.
+    """
     failed = (text for key, text in notified.items() if key.startswith(_FAILED))
     return [msgspec.json.decode(text, type=dict[str, Any]).get("why", "") for text in failed]
 

@@ -120,9 +120,9 @@ def _responds(member: Member, unreachable: Collection[str]) -> bool:
 
 
 def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
-    """Mark the blocker of a step as overdue if its node has reported nothing for long.
+    """Mark the blocker about a step of a node's upgrade as overdue if the node has gone silent.
 
-    The node may be dead, or cut off from the store.
+    A node that has reported nothing for a long time may be dead, or cut off from the store.
     """
     is_silent = 0 < step.since_ms <= now_ms - _SILENT_MS and step.in_progress
     return reasons.silent(step, name) if is_silent else step
@@ -264,11 +264,12 @@ def _no_slot(
     now_ms: int,
     unreachable: Collection[str],
 ) -> Iterator[Blocker]:
-    """Yield the reason why the next member cannot be taken down: too many others are (R29).
+    """Yield a blocker if a rollout cannot take `member` down because too many others are down.
 
-    The rollout's limit on members that are down is checked twice: with those that the master counts
-    as down, and with those that the store counts. Nothing is yielded if running upgrades and
-    unhealthy programs alone reach the limit, because they have blockers of their own.
+    The rollout's limit on members that are down (R29) is checked twice: against the members that
+    the master counts as down, and against those that the store counts. Nothing is yielded if
+    running upgrades and unhealthy programs alone reach the limit, because they have blockers of
+    their own.
     """
     record = snapshot.record
     down, budget = down_and_budget(snapshot, member)

@@ -38,8 +38,9 @@ _GO_ON = (  # the commands that end a pause
 class Part(Struct, frozen=True):
     """A period in the timeline of a rollout, in seconds since the rollout began.
 
-    `what` is "paused", or a step with its state unless that is running, such as "install failed".
-    It is "" if it is unknown.
+    `what` says what happened in the period: "paused", or a step of a node's upgrade, such as
+    "install". The step's state is appended unless the step is running, as in "install failed".
+    `what` is "" if the activity is unknown.
     """
 
     what: str
@@ -86,9 +87,10 @@ class StepTimes:
             steps.append((what, now_s))
 
     def add_to(self, request: Request) -> Request:
-        """Add the steps' durations to a master's write that ends node upgrades, for the history.
+        """Return the request, with step durations added if it records the end of node upgrades.
 
-        Any other request to the store is returned unchanged.
+        The durations of steps such as drain and install become part of the request's text for the
+        cluster's history. Any other request to the store is returned unchanged.
         """
         if not isinstance(request, Commit) or request.kind != DecisionKind.TURN_ENDED:
             return request

@@ -18,9 +18,10 @@ _ELECTION_S = 60.0  # a lock server that has just started does not vote at once
 
 
 def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
-    """Say what a node that does not operate waits for, and what to do; `now` is its own clock.
+    """Explain why a node does not operate yet, and what an operator can do about it.
 
-    The text is empty in moments that pass by themselves, such as before the store's first reply.
+    `now` is the time on the node's clock. The text is empty during short waits that end by
+    themselves, such as before the store's first reply.
     """
     status, view = node_status(node, now), node.membership.view
     if status.store_failure:

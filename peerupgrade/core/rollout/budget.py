@@ -61,8 +61,8 @@ def slot_budget(
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that the store counts as down.
 
-    These are the members that have not confirmed the acting version, and those that somebody has
-    permission to take down.
+    These are the members that have not confirmed the acting version, and those for which a rollout
+    or a script holds a slot, the permission to take the member down.
     """
     return unconfirmed_members(snapshot).union(snapshot.slots)
 

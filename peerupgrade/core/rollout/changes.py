@@ -19,13 +19,13 @@ _OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
 
 
 def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Turn:
-    """Return a node upgrade as given up, so that the member returns to service without it.
+    """Return the order for a node upgrade marked as given up, so that the member serves again.
 
     Args:
         turn: The master's order for the node upgrade.
         now: Whether to interrupt the running step.
-        restores: Whether to install first what the member had before, if the upgrade has changed
-            that.
+        restores: Whether the member first reinstalls its previous release, if the upgrade has
+            already replaced that release.
     """
     return replace(turn, abandoned=True, interrupts=turn.interrupts + now, restores=restores)
 
@@ -33,8 +33,8 @@ def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Tu
 def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] = ()) -> Rollout:
     """Turn a rollout into the rollback of every upgraded member, except those in `keep`.
 
-    Members that the rollout had skipped are rolled back as well if it has changed them. Rollbacks
-    that have begun continue. With `now`, the running steps of upgrades are interrupted.
+    A skipped member is rolled back as well, if the rollout had already changed its release.
+    Rollbacks that have begun continue. With `now`, the running steps of upgrades are interrupted.
     """
     turns = tuple(
         abandon_turn(turn, now=now, restores=turn.node not in keep)
@@ -57,10 +57,10 @@ def _upgrades(rollout: Rollout, turn: Turn) -> bool:
 def skip_member(
     snapshot: Snapshot, rollout: Rollout, node: str, *, now: bool = False, restores: bool = False
 ) -> Rollout:
-    """Return the rollout with a member left out; a running upgrade of it is given up.
+    """Return the rollout with a member left out, giving up that member's upgrade if it has begun.
 
-    With `now`, its running step is interrupted. With `restores`, the member first gets its previous
-    version back.
+    With `now`, the running step of that upgrade is interrupted. With `restores`, the member first
+    gets its previous version back.
 
     Raises:
         UnknownMemberError: There is no such member.
@@ -140,6 +140,9 @@ def check_member(snapshot: Snapshot, rollout: Rollout, node: str) -> None:
 
 
 def replace_turn(rollout: Rollout, turn: Turn) -> Rollout:
-    """Return the rollout with `turn`, an order to upgrade a member, replacing its earlier one."""
+    """Return the rollout with its order to upgrade one member replaced by `turn`.
+
+    The member is the one that `turn` names.
+    """
     turns = tuple(turn if other.node == turn.node else other for other in rollout.turns)
     return replace(rollout, turns=turns)

@@ -123,7 +123,10 @@ class PauseRollout(Struct, frozen=True):
 
 
 class ResumeRollout(Struct, frozen=True):
-    """Resume a paused rollout, or begin its next stage now."""
+    """The command to resume a paused rollout, or to end its wait between two stages.
+
+    A stage is a number or percentage of members after which the rollout waits.
+    """
 
     by: str
     reason: str = ""
@@ -138,7 +141,9 @@ class RetryNode(Struct, frozen=True):
 
 
 class SkipNode(Struct, frozen=True):
-    """Leave a node at its version. If it is down, it returns with that version.
+    """The command to leave a node out of the rollout, so that it keeps its version.
+
+    If the node is already down for its upgrade, it returns to service with the version that it has.
 
     Attributes:
         now: Whether to interrupt the running step instead of waiting for its end.
@@ -255,7 +260,7 @@ def _roll_back_ended(
 def _as_rollback(
     last: EndedRollout, command: StartRollout | _RolloutCommand, now_ms: int
 ) -> Rollout:
-    """Build the rollout that rolls back an earlier one, which has already ended."""
+    """Build a rollout that rolls back `last`, a rollout that has already ended."""
     return roll_back_all(Rollout(last.id, last.version, command.by, command.reason, now_ms))
 
 

@@ -101,9 +101,10 @@ def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowng
 
 
 def _build_before(snapshot: Snapshot, version: Version) -> Version:
-    """Return the exact build of an older version that members had before their upgrade.
+    """Return the exact build of `version` that members had before their last upgrade.
 
-    If the operator has named a build, or no member had the version, it is returned unchanged.
+    A build is a suffix such as `+g1a2b`. `version` is returned unchanged if it already names a
+    build, or if no member had that version.
     """
     if version.build:
         return version

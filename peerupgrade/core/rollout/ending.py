@@ -81,7 +81,10 @@ def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
 
 
 def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
-    """True if a rollout is not paused, has no member left to begin, and no upgraded one failed."""
+    """True if a rollout has begun every member's upgrade, and nothing has gone wrong.
+
+    The rollout must not be paused, and no upgraded member may have become unhealthy.
+    """
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
     return not failed_after_upgrade(snapshot)
@@ -90,10 +93,11 @@ def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
 def _begin_probation(
     snapshot: Snapshot, record: ClusterRecord, rollout: Rollout
 ) -> Decision | None:
-    """Return the decision to begin the trial period of the new version, if one is due.
+    """Return the decision to put the new version on probation, if that is due; or None.
 
-    A trial period (probation) is due if the rollout's options ask for one, and all members have the
-    new version. Otherwise the result is None.
+    Probation is a period before the acting version rises in which the new behaviour is on, but can
+    still be taken back. It is due if the rollout's options ask for it, and all members have the new
+    version.
     """
     has_probation = rollout.kind is RolloutKind.UPGRADE and rollout.strategy.probation_ms
     if not has_probation or not has_raise_ahead(snapshot):
@@ -109,12 +113,13 @@ def _begin_probation(
 def _after_probation(
     snapshot: RolloutSnapshot, record: ClusterRecord, rollout: Rollout, now_ms: int
 ) -> Decision | None:
-    """Return the decision that ends a rollout after its trial period; None if it is too early.
+    """Return the decision that ends a rollout that is on probation; None if it is too early.
 
-    The rollout ends once the acting version has risen. There is one special case: the acting
-    version cannot rise while the rollout lists members as rolled back. If operators have since
-    upgraded those members by hand, the rollout and the acting version would wait for each other
-    forever. The decision then is to empty that list.
+    On probation, the new behaviour is on but can still be taken back. The rollout ends once the
+    acting version has risen. There is one special case: the acting version cannot rise while the
+    rollout lists members as rolled back. If operators have since upgraded those members by hand,
+    the rollout and the acting version would wait for each other forever. The decision then is to
+    empty that list.
     """
     if not has_raise_ahead(snapshot):
         return _end(snapshot, rollout, now_ms) if _are_all_well(snapshot, rollout) else None
@@ -180,7 +185,7 @@ def _are_all_left_out(snapshot: Snapshot, rollout: Rollout) -> bool:
 
 
 def _goal(rollout: Rollout) -> str:
-    """Name the kind of the rollout and its subject, for the history and notifications."""
+    """Say what a rollout does, such as "upgrade to 2.0", for the history and notifications."""
     match rollout.kind:
         case RolloutKind.UPGRADE | RolloutKind.DOWNGRADE:
             return f"{rollout.kind} to {rollout.version}"

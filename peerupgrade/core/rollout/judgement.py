@@ -56,7 +56,8 @@ class Judgement:
     def _turn_to_judge(self) -> str:
         """Return the id of this node's upgrade if its checks should be measured now; else "".
 
-        The upgrade must have succeeded in the current rollout, and must not be rolled back.
+        Checks are measurements such as the error rate. They are measured only if the node was
+        upgraded successfully in the current rollout, and is not being rolled back.
         """
         membership, view = self.membership, self.membership.view
         if view is None or not view.verified or view.record is None:
@@ -73,7 +74,11 @@ class Judgement:
         return progress.turn if has_it and is_work_of(rollout, progress) else ""
 
     def measure(self) -> list[Effect]:
-        """Ask for one new sample of each check on this node, and on a few others to compare."""
+        """Request one new measurement of each check, such as the error rate, on this node.
+
+        If a check compares this node with nodes of another version, a few of those are measured,
+        too.
+        """
         self._call += 1
         compares = any(check.at_most_times is not None for check in self.checks)
         others = sort_naturally(self.others())[:_COMPARED] if compares else []

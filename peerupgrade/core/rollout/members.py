@@ -149,7 +149,7 @@ def has_version_back(rollout: Rollout, member: Member) -> bool:
 
 
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
-    """Return a sort key that puts the member that a rollout has changed last in first place.
+    """Return a key that sorts members by when a rollout changed them, the most recent first.
 
     It is () for a member that the rollout has not changed.
     """
@@ -173,7 +173,8 @@ def _is_in(rollout: Rollout, progress: TurnProgress | None) -> bool:
 def version_before(rollout: Rollout, member: Member) -> Version | None:
     """Return the version that the member had before this rollout; None if it was not upgraded.
 
-    After a rollback that was given up, this is the version that the member should have got back.
+    If the member's rollback was given up, the result is the version that the rollback was meant to
+    restore.
     """
     progress = member.turn_progress
     return None if progress is None else version_replaced(rollout, progress)

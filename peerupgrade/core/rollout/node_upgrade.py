@@ -170,10 +170,11 @@ class NodeUpgrade:
         return self._go_back(restoring)
 
     def _must_undo(self, progress: TurnProgress) -> bool:
-        """True if this node, when its upgrade is given up, must reinstall the previous release.
+        """True if giving up this node's upgrade requires reinstalling the previous release.
 
-        That applies where a new release starts beside the running one. If it never took over, it
-        may still be on the disk, and would run at the next start.
+        That applies to a node that starts the new release beside the running program, and then
+        hands the clients over. If the handover never happened, the new release may still be on the
+        disk, and would run at the next start.
         """
         record = self.membership.persisted_state.record
         if not self.membership.config.takes_over or progress.task or self.running is not None:
@@ -207,7 +208,10 @@ class NodeUpgrade:
         return [Emit(EventName.TURN, back, f"Rolling this node {back}."), *self._save(progress)]
 
     def _read_turn(self) -> None:
-        """Read the order to upgrade this node from the cluster record, if that is verified."""
+        """Look up in the cluster record whether the master has ordered this node to upgrade.
+
+        Nothing is read while the store may have lost writes.
+        """
         view, me = self.membership.view, self.membership.config.id
         if view is None or not view.verified or view.record is None:
             return
@@ -273,9 +277,10 @@ class NodeUpgrade:
         """Return the version to install if the node's next upgrade is rolled back.
 
         `last` is the progress of the node's previous upgrade. The result is normally the installed
-        version. If the last installation was not completed, it is the version from before that one,
-        provided that the cluster can still use it. For a `task`, such as a restart, it is the
-        version from before the last upgrade, so that this upgrade can still be rolled back.
+        version. If the last installation was not completed, it is the version from before that
+        installation, unless that version is below the acting version. For a `task`, such as a
+        restart, it is the version from before the last upgrade, so that the last upgrade can still
+        be rolled back.
         """
         installed, record = self.membership.config.installed, self.membership.persisted_state.record
         is_upgraded = last is not None and not last.is_restoring and not last.partly_installed
@@ -449,7 +454,11 @@ class NodeUpgrade:
     def step_ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Handle the result of a step of this node's upgrade, or of checking whether it had run."""
+        """Handle the result of a step of this node's upgrade, such as drain or install.
+
+        The result can also come from a check of whether an interrupted step had already been
+        carried out.
+        """
         if order != self.running:
             return []
         self.running = None

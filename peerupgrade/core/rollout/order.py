@@ -38,8 +38,9 @@ def next_members(
 ) -> Sequence[Member]:
     """Return the members that the rollout should take down now, in order.
 
-    The result is empty if the budget is used up. The members in `unreachable`, which gossip cannot
-    reach, count as down whatever the store knows.
+    The result is empty if as many members are down as the rollout allows. The members in
+    `unreachable`, which do not answer other nodes' pings, count as down even if the store lists
+    them as serving.
     """
     return _next_members(snapshot, now_ms, frozenset(unreachable))
 
@@ -106,7 +107,10 @@ def _goes_alone(record: ClusterRecord, member: Member) -> bool:
 def next_candidate(
     snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
 ) -> Member | None:
-    """Return the member that a rollout would take down next, however many are down; or None."""
+    """Return the member that a rollout would take down next; None if there is none.
+
+    The rollout's limit on how many members may be down at once is ignored.
+    """
     return next(_candidates(snapshot, now_ms, unreachable), None)
 
 
@@ -153,11 +157,12 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
 def _most_urgent_first(
     snapshot: Snapshot, rollout: Rollout, *, upgrades_allowed: bool
 ) -> Iterator[Member]:
-    """Yield the pending members that may be upgraded or rolled back now.
+    """Yield the waiting members that may be upgraded or rolled back now, the most urgent first.
 
-    Members that are rolled back individually or are unhealthy come first. Without
-    `upgrades_allowed`, as during a pause, only those individual rollbacks are yielded, unless the
-    whole rollout is being rolled back and is not paused.
+    The urgent members are those that are unhealthy, and those that are to be rolled back while the
+    rest of the rollout goes on. If `upgrades_allowed` is false, as during a pause, only the members
+    to be rolled back in that way are yielded. If the whole rollout is being rolled back and is not
+    paused, all waiting members are yielded in their normal order.
     """
     pending = pending_members(snapshot)
     if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:

@@ -92,7 +92,10 @@ def is_available(record: ClusterRecord, member: Member, unreachable: Collection[
 
 
 def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
-    """List the orders whose prepare step, such as a download, failed and needs an operator."""
+    """List the orders to get a release ready that have failed and need an operator.
+
+    The master gives such an order to each member that has a prepare step, such as a download.
+    """
     members = snapshot.members
     return [
         turn
@@ -104,11 +107,11 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 def next_preparations(
     snapshot: RolloutSnapshot, now_ms: int, unreachable: Collection[str]
 ) -> tuple[Turn, ...]:
-    """Return all orders to get the release ready, as by a download, that should now be in force.
+    """Return the orders for all members that should now be getting the release ready.
 
-    These are the orders that are unfinished, and new ones up to the rollout's limit on simultaneous
-    preparations. Failed ones stay and count towards that limit, so a version that nobody can get is
-    tried on a few members only.
+    A member does so in a prepare step, such as a download. The result has the unfinished orders,
+    and new orders up to the rollout's limit on simultaneous preparations. Failed orders stay and
+    count towards that limit, so a version that nobody can get is tried on a few members only.
     """
     record = snapshot.record
     rollout = record.rollout

@@ -32,8 +32,8 @@ class MemberProgress(Struct, frozen=True):
 
     Attributes:
         state: "done", "skipped", "waiting" or "in_progress".
-        turn_progress: The progress of its upgrade once that has begun, and before that of its
-            preparation.
+        turn_progress: The progress of the member's upgrade. Until the upgrade begins, it is the
+            progress of getting the release ready, as by a download.
     """
 
     member: Member
@@ -71,9 +71,10 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
 
 
 def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> float | None:
-    """Estimate how long the rollout takes from now on, without pauses and closed windows.
+    """Estimate how many seconds the rollout still needs.
 
-    The result is None before the first node upgrade has ended.
+    Pauses and waits for a maintenance window are not included. The result is None before the first
+    node upgrade has ended.
     """
     if (waiting or rollout.turns) and not rollout.turns_done:
         return None

@@ -90,7 +90,10 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
 
 
 def has_slot(snapshot: Snapshot, node_id: str) -> bool:
-    """True if a rollout, and not an operator's tool, has permission to take this member down."""
+    """True if a rollout holds this member's slot, the permission to take the member down.
+
+    A slot that an operator or a script holds does not count.
+    """
     slot = snapshot.slots.get(node_id)
     return slot is not None and bool(slot.rollout_id)
 

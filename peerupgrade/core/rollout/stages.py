@@ -56,7 +56,7 @@ def stage_ends_at_ms(snapshot: Snapshot) -> int:
 
 
 def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    """Return the rollout with all stages marked as over that have enough upgraded members.
+    """Return the rollout advanced past every stage whose number of upgrades has been reached.
 
     A stage is a number or percentage of members after which the rollout waits.
     """

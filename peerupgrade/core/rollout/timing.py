@@ -48,19 +48,20 @@ def soaks_until_ms(snapshot: Snapshot) -> int:
 
 
 def recovers_until_ms(member: Member) -> int:
-    """Return until when an unhealthy program may recover before the rollout reacts.
+    """Return the time until which a rollout waits for a member's unhealthy program to recover.
 
-    A program can be unhealthy for a moment because another one was drained, for example while a
+    A program can be unhealthy for a moment because another node was drained, for example while a
     database chooses its next leader.
     """
     return member.health_since_ms + _RECOVERY_MS
 
 
 def bakes_until_ms(snapshot: Snapshot) -> int:
-    """Return until when all nodes must run a rollout's release before it is activated.
+    """Return when a rollout's bake time ends, by the store's clock; 0 if it has none.
 
-    The result assumes that all nodes have the version, and is 0 if the rollout has no such bake
-    time. The time starts again when a node restarts, and when a paused rollout is resumed.
+    The bake time is how long all nodes must run the new release before the acting version rises.
+    The result assumes that all nodes have the release. The time starts again when a node restarts,
+    and when a paused rollout is resumed.
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None

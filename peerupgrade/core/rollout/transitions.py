@@ -79,7 +79,7 @@ def rollout_decision(
         snapshot: The current state of the cluster.
         now_ms: The time on the store's clock.
         acknowledged: The members that this master may take down, because the store has durably
-            granted it that permission.
+            granted this master their slots (the permissions to do so).
         unreachable: The members that gossip suspects or counts as failed.
         failed: The members that gossip counts as failed.
     """
@@ -158,7 +158,8 @@ def _prepare(
 def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return the decision that removes finished node upgrades from the rollout, if any.
 
-    Only those that needed no operator count for the estimate of the remaining time.
+    Only upgrades that were completed without a retry count for the estimate of the rollout's
+    remaining time.
     """
     members, record = snapshot.members, snapshot.record
     over = [  # mutant: R29u
@@ -237,9 +238,10 @@ def _handle_failed_after_upgrade(
 def _roll_back(
     snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str
 ) -> Decision | None:
-    """Return the decision to roll back a failed member, or all, as the strategy asks.
+    """Return the decision to roll back a failed member, or all upgraded members; or None.
 
-    The result is None if the strategy asks for a pause instead, or if the acting version has risen.
+    The rollout's option `on_unhealthy` chooses between the two. The result is None if that option
+    asks for a pause instead, or if no rollback is possible, as after the acting version has risen.
     """
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
     if not rollout.kind.can_be_rolled_back:
