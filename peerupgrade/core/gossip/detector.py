@@ -62,8 +62,9 @@ class Detector:
 
     Attributes:
         interval_s: The time from one probe to the next.
-        slowness: 0 in normal operation. Higher values make this node more patient, like the local
-            health multiplier of Lifeguard.
+        slowness: 0 in normal operation. Higher values make this node wait longer for answers,
+            because it may be slow itself. The Lifeguard paper calls this the local health
+            multiplier.
     """
 
     interval_s: float
@@ -91,7 +92,7 @@ class Detector:
         return self._due_s
 
     def begin(self, now: float) -> None:
-        """Schedule the first probe at a random time within an interval."""
+        """Schedule the first ping of another node, at a random time within one ping interval."""
         self._due_s = now + self.rng.uniform(0.0, self.interval_s)
 
     def next_action(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
@@ -159,9 +160,11 @@ class Detector:
         return target, Verdict.ASK
 
     def _next_target(self, others: Sequence[str]) -> str:
-        """Choose the node to ping: alternately the next by name, and one in a random order.
+        """Choose the node to ping next.
 
-        So every node is probed at least every other interval, however large the cluster is.
+        The choice alternates between the node whose name follows this node's, and the next node of
+        a shuffled order. So every node is pinged by its predecessor at least every other interval,
+        however large the cluster is.
         """
         if self._sequence % 2:
             return others[0]
@@ -209,7 +212,10 @@ class Detector:
         self._suspects.pop(node_id, None)
 
     def failed(self, now: float) -> list[str]:
-        """Return nodes that have not refuted a suspicion in time, each once."""
+        """Return the suspected nodes that have not proved in time that they are alive.
+
+        They now count as failed, and are no longer suspected, so each is returned only once.
+        """
         self._check_own_delay(now)
         over = [node_id for node_id, until_s in self._suspects.items() if until_s <= now + _EARLY_S]
         for node_id in over:

@@ -24,7 +24,10 @@ _ANSWER_S = 5.0  # how long a member may take to answer an introduction
 
 @dataclass(slots=True)
 class Discovery:
-    """A node's search for others to gossip with; `join` has configured addresses to try."""
+    """A node's search for other nodes to exchange pings and news with (gossip).
+
+    `join` has the addresses from the node's settings. Further addresses come from the store.
+    """
 
     join: tuple[str, ...] = ()
     is_introduced: bool = False  # another node has sent its table

@@ -111,7 +111,10 @@ class Gossip:
     # --- this node --------------------------------------------------------------------------------
 
     def update_own(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Spread a new state of this node by gossip; the heartbeat's `number` is assigned here."""
+        """Spread a changed state of this node to the other nodes by gossip.
+
+        `heartbeat` is that state. Its sequence number, `number`, is assigned by this method.
+        """
         before = self.me
         incarnation, number = heartbeat.incarnation, 1
         is_new_start = before is None or incarnation > before.incarnation
@@ -145,7 +148,7 @@ class Gossip:
         return all(heartbeats[name].installed == me.installed for name in self.roster.present)
 
     def registration_confirmed(self, now: float, asked_s: float) -> list[Effect]:
-        """Handle the store's confirmation that this process is still the member of its name.
+        """Handle the store's confirmation that this process is still registered under its name.
 
         Other nodes may gossip about a newer process with the same name, which usually means that
         this one was replaced. If the store confirms this process after that gossip was heard, the
@@ -176,7 +179,12 @@ class Gossip:
         return goodbye
 
     def excluded(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
-        """Mark an excluded node as gone in gossip. If it is still alive, it will correct that."""
+        """Mark a node as gone in gossip, because it was excluded from the cluster.
+
+        `incarnation` is the number of the excluded registration; nothing happens if the node has
+        registered again since. A node that is still running will overrule this news with its own
+        state.
+        """
         known = self.roster.heartbeats.get(node_id)
         if self.me is None or known is None or node_id == self.me.id:
             return []
@@ -199,7 +207,10 @@ class Gossip:
         ]
 
     def ask_peers(self, node_id: str) -> list[Effect]:
-        """Ask the nodes at the configured addresses for the cluster record, before admission."""
+        """Ask the nodes at the configured gossip addresses for their cluster record.
+
+        A node does this before the store has admitted it. `node_id` is this node's own name.
+        """
         question = Table(node_id, Digest(), (), None, self.config.address)
         return [SendPacket(to, question) for to in self.config.join if to != self.config.address]
 
@@ -218,7 +229,7 @@ class Gossip:
         return self._wait_if_heard(due_s) or [self.timers.set(Timer.RECORD_RELAY, due_s)]
 
     def record_received(self, record: ClusterRecord) -> None:
-        """Note that publish/subscribe has delivered a record to this node."""
+        """Note that this node has received a cluster record through the store's broadcast."""
         self._heard = record.order
 
     def broadcast_record(self, now: float) -> list[Effect]:
@@ -239,7 +250,11 @@ class Gossip:
         return [self.timers.set(Timer.RECORD_RELAY, due_s + _HEARD_DELAY_S)]
 
     def relay_record(self, now: float, packet: Packet) -> list[Effect]:
-        """Forward a cluster record that was new to this node, because others will lack it, too."""
+        """Forward the cluster record in a gossip packet to other nodes.
+
+        Call this if the record was new to this node, because other nodes then probably lack it,
+        too.
+        """
         if not isinstance(packet, Update) or packet.record is None or self.me is None:
             return []
         self._queue.add_record(packet.record)
@@ -284,7 +299,10 @@ class Gossip:
     def introduce_members(
         self, now: float, members: Mapping[str, Member], unverified_since_ms: int = 0
     ) -> list[Effect]:
-        """Let the master contact some of the store's members that its gossip does not know."""
+        """Contact some members that the store lists, but that this node does not know by gossip.
+
+        Only the master does this, with the members from its copy of the store's state.
+        """
         if self.me is None:
             return []
         unknown, silent = self.discovery.unknown_members(
@@ -312,7 +330,7 @@ class Gossip:
         return [*effects, *seeds, *self._probe_timer()]
 
     def expire_suspicions(self, now: float) -> list[Effect]:
-        """Mark nodes as failed that have not refuted a suspicion in time."""
+        """Mark suspected nodes as failed if they have not proved in time that they are alive."""
         effects: list[Effect] = []
         for target in self.detector.failed(now):
             failed = replace(
@@ -397,7 +415,10 @@ class Gossip:
     def _apply_heartbeats(
         self, now: float, news: Iterable[Heartbeat], *, spreads: bool
     ) -> list[Effect]:
-        """Add received heartbeats to the known nodes; with `spreads`, forward the new ones."""
+        """Update what this node knows of other nodes from their gossiped states (heartbeats).
+
+        With `spreads`, the states that were new to this node are also queued for forwarding.
+        """
         effects: list[Effect] = []
         for heartbeat in news:
             if heartbeat.id == self._id:
@@ -445,7 +466,7 @@ class Gossip:
         return self._surpass(now, heartbeat)
 
     def _surpass(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Send this node's state to all nodes, so that it replaces `heartbeat`, false news of it.
+        """Overrule `heartbeat`, false gossip about this node, by sending the true state to all.
 
         The state gets a higher sequence number than `heartbeat`, so every node takes it as newer.
         """
@@ -482,7 +503,7 @@ class Gossip:
         return [*effects, SendPacket(known.address, warning)]
 
     def _reconnect(self) -> list[Effect]:
-        """Ping a failed node, because it may have been separated by the network only."""
+        """Ping one node that counts as failed, in case only the network had cut it off."""
         failed = tuple(
             heartbeat.id
             for heartbeat in self.roster.heartbeats.values()
@@ -564,7 +585,7 @@ class Gossip:
         return list(drawn)
 
     def _introduce(self, addresses: tuple[str, ...]) -> list[Effect]:
-        """Send all known heartbeats to these addresses, and ask for theirs in return."""
+        """Send the states of all known nodes to these addresses, and ask for the same in return."""
         here = self.config.address
         table = self._table(answer_to=here)
         others = dict.fromkeys(address for address in addresses if address != here)
@@ -582,10 +603,11 @@ class Gossip:
         return self._send_to_parts(relays(others), news, None)
 
     def _parts_until(self, until: str) -> list[tuple[str, str]]:
-        """Split the nodes whose names follow this one's, up to `until`, into groups.
+        """Split the nodes to which a gossip packet must be forwarded into groups.
 
-        The result has the first and last name of each group. This node forwards a packet to the
-        first node of each, which passes it on to the rest.
+        These are the nodes whose names sort after this node's name, up to and including `until`.
+        The result has the first and last name of each group. This node forwards the packet to the
+        first node of each group, which passes it on to the rest.
         """
         return relays(self.roster.after(self._id, until)) if until and until != self._id else []
 

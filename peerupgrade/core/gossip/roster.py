@@ -35,9 +35,10 @@ def is_present(heartbeat: Heartbeat) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Others(Sequence[str]):
-    """A view of the names of all nodes but one, sorted as a ring that begins after that one.
+    """The names of all nodes except one, in sorted order, starting after the omitted name.
 
-    Nodes that have failed or left are omitted. Creating the view copies nothing.
+    The order wraps around from the last name to the first. Nodes that have failed or left are
+    omitted as well. This is a view, so creating it copies nothing.
 
     Attributes:
         present: The sorted names of all nodes that have not failed or left.

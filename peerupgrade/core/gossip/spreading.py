@@ -24,9 +24,10 @@ _RELAYS = 8
 
 @dataclass(slots=True)
 class Queue:
-    """The news that this node still has to forward by gossip, and how often.
+    """The news that this node still has to forward by gossip, and how many more times.
 
-    A newer heartbeat of a node replaces the older one.
+    The news is the states of nodes (heartbeats) and the latest cluster record. A newer state of a
+    node replaces the older state.
     """
 
     _copies: dict[str, int] = field(default_factory=dict)  # id -> remaining transmissions
@@ -42,7 +43,7 @@ class Queue:
         return Queue(dict(self._copies), self._record, self._record_copies)
 
     def add(self, node_id: str, others: int) -> None:
-        """Queue a node's heartbeat for forwarding; `others` is the number of possible receivers."""
+        """Queue a node's state for forwarding by gossip; `others` is how many could receive it."""
         self._copies[node_id] = min(COPIES, others)
 
     def add_record(self, record: ClusterRecord) -> None:
@@ -65,7 +66,10 @@ class Queue:
         return first, record
 
     def count_sent(self, node_ids: Sequence[str], times: int = 1) -> None:
-        """Note that the heartbeats of these nodes were sent, and drop those sent often enough."""
+        """Count that the gossiped states of these nodes were each sent `times` more times.
+
+        A state leaves the queue once it has been sent often enough.
+        """
         for node_id in node_ids:
             left = self._copies.get(node_id, 0) - times
             if left > 0:
@@ -74,7 +78,11 @@ class Queue:
                 self._copies.pop(node_id, None)
 
     def next_heartbeats(self) -> list[str]:
-        """Return the names of nodes whose queued states to add to a packet that is sent anyway."""
+        """Return the names of the nodes whose queued states should go into the next packet.
+
+        The packet is one that is sent anyway, such as a ping. If not all states fit, those that
+        were sent least often are chosen.
+        """
         if len(self._copies) <= NEWS_MAX:
             return list(self._copies)
         return sorted(self._copies, key=self._copies.__getitem__, reverse=True)[:NEWS_MAX]

@@ -82,7 +82,10 @@ class MemberReplaced(Struct, frozen=True):
 
 
 class StoreUnverified(Struct, frozen=True):
-    """The store may have lost writes, so every member must send it the state on its disk."""
+    """The broadcast that the store may have lost writes.
+
+    Every member must then send the store the state that the member has saved on its own disk.
+    """
 
 
 class Subscribed(Struct, frozen=True):

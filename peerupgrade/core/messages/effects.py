@@ -84,7 +84,11 @@ class Timer(StrEnum):
 
 
 class CallStore(Struct, frozen=True):
-    """Send a request to the store. The reply returns to the requester with the same `call`."""
+    """Send a request to the store.
+
+    The reply goes to `requester`, the part of the node that asked. It carries the number `call`, so
+    that it can be matched with this request.
+    """
 
     requester: Requester
     request: Request
@@ -148,8 +152,8 @@ class RunHooks(Struct, frozen=True):
     """Run the program's due hooks, functions such as migrations that run once for the cluster.
 
     They run in order, except those that have succeeded. Runs that were started earlier are ended
-    first. Progress is saved with the `epoch` and `token` of this mastership, so that the store
-    refuses it once another node is master.
+    first. Progress is saved with this master's number (`epoch`) and the `token` of its lock, so
+    that the store refuses further saves once another node is master.
     """
 
     job: Job

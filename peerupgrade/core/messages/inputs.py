@@ -132,8 +132,8 @@ class HooksFailed(Struct, frozen=True):
 class ObservedLatency(Struct, frozen=True):
     """The 95th percentile of the latency of the program's requests to the store.
 
-    It is given in seconds, for the recent past and for a time at rest. 0 means that there were no
-    requests.
+    `recent_s` is for the recent past, and `baseline_s` for a time when no shared data was being
+    converted. Both are in seconds, and 0 means that there were no requests.
     """
 
     recent_s: float = 0.0

@@ -26,8 +26,9 @@ class View(Struct, frozen=True):
     def verified(self) -> bool:
         """True if the store can be trusted not to have lost writes.
 
-        The cluster record names the server process on which the members last checked it. That must
-        be the process that replied, because a restart or failover can lose writes.
+        A restart or failover of the store can lose writes. So the cluster record names the server
+        process whose data the members last checked against their own disks. The store is trusted
+        only if this reply came from the same process.
         """
         return self.record is not None and self.record.identity == self.identity
 
@@ -59,9 +60,10 @@ class Admitted(Struct, frozen=True):
 
 
 class Attached(Struct, frozen=True):
-    """The reply that the store has merged a node's saved state, to make up for lost writes.
+    """The reply that the store has merged the state that a node had saved on its disk.
 
-    The master declares the store trustworthy again once all members have had time to send theirs.
+    Nodes send that state when the store may have lost writes. The master declares the store
+    trustworthy again once all members have had time to do so.
     """
 
     incarnation: int
@@ -229,8 +231,8 @@ class Scanned(Struct, frozen=True):
 class Imported(Struct, frozen=True):
     """A new partition of the shared data has received copies of documents from the old ones.
 
-    It has now recorded every key of the request, and ignores further copies of them. `durable` says
-    whether its replicas have confirmed that as well.
+    The new partition has now recorded every key of the request, and ignores any further copies with
+    these keys. `durable` says whether its replicas have confirmed the write.
     """
 
     durable: bool = True
@@ -278,7 +280,7 @@ class NothingToConvert(Struct, frozen=True):
     """No conversion of shared data is due.
 
     Either not all members have confirmed the acting version, or the conversion is paused or
-    complete, or the store is unverified.
+    complete, or the store may have lost writes and is not trusted yet.
     """
 
 

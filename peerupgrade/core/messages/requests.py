@@ -25,7 +25,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class ReadRecord(Struct, frozen=True):
-    """Read the cluster record only, as a node does after it has subscribed."""
+    """Read only the cluster record, as a node does after subscribing to the store's broadcasts."""
 
 
 class ReadSnapshot(Struct, frozen=True):
@@ -96,8 +96,9 @@ class Admit(Struct, frozen=True):
 class Report(Struct, frozen=True):
     """Report the state of a member and its installed versions, and renew its lease.
 
-    The installed versions are facts, so they are recorded whatever they are (R31). A member that
-    reports versions unknown to the store is on standby until it is admitted with them.
+    The installed versions are facts, so the store records them even if they do not fit the cluster
+    (R31). If they differ from the versions with which the member was admitted, the member may not
+    serve (standby) until it is admitted with the new versions.
     """
 
     id: str
@@ -217,9 +218,10 @@ class SetFreezes(Struct, frozen=True):
 
 
 class SetBake(Struct, frozen=True):
-    """End the bake time early, for which a release must run before the acting version rises.
+    """End the bake time early, so that the acting version may rise now.
 
-    The store does so only if the cluster record still has this `revision`.
+    The bake time is how long all members must run a release before the acting version rises. The
+    store ends it only if the cluster record still has this `revision`.
     """
 
     revision: int
@@ -243,7 +245,7 @@ class SetRepartition(Struct, frozen=True):
 
 
 class TakeSlot(Struct, frozen=True):
-    """Ask for permission to take a member down.
+    """Ask for a slot, the permission to take a member down.
 
     Attributes:
         budget: How many members may be down at the same time.
@@ -267,7 +269,10 @@ class TakeSlot(Struct, frozen=True):
 
 
 class SlotOutcome(StrEnum):
-    """How a permission to take a member down ended: it is up again, never went down, or is gone."""
+    """What became of a member whose slot (the permission to take it down) is being returned.
+
+    The member is up again, was never taken down, or has left the cluster for good.
+    """
 
     UP = "up"  # it was down and operates again
     UNUSED = "unused"  # it was not taken down
@@ -275,11 +280,11 @@ class SlotOutcome(StrEnum):
 
 
 class ReturnSlot(Struct, frozen=True):
-    """Give back the permission to take a member down, its slot.
+    """Return a member's slot, the permission to take that member down.
 
-    If `outcome` says that the member is up again, the store checks that; any other outcome it
-    believes. A master identifies itself with `token` and `epoch`. `others` names more members whose
-    slots are given back in the same request.
+    If `outcome` says that the member is up again, the store checks that claim. It accepts any other
+    outcome without a check. A master identifies itself with the `token` of its lock and its number
+    (`epoch`). `others` names more members whose slots are returned in the same request.
     """
 
     id: str
@@ -291,7 +296,10 @@ class ReturnSlot(Struct, frozen=True):
 
     @property
     def ids(self) -> tuple[str, ...]:
-        """The names of all members for which this request gives back the permission."""
+        """The names of all members whose slot this request returns.
+
+        A slot is the permission to take one member down.
+        """
         return (self.id, *self.others)
 
 
@@ -356,9 +364,9 @@ class SaveHook(Struct, frozen=True):
 class Attach(Struct, frozen=True):
     """Send the state on a node's disk to a store that may have lost writes.
 
-    That also registers the node. One that is operating keeps the number of its registration, and
-    one that has just started gets a new number. A node without saved state may not serve yet, but
-    is registered so that some node can become master.
+    The request also registers the node. A node that is operating keeps the number of its
+    registration, and a node that has just started gets a new number. A node without saved state may
+    not serve yet, but is registered so that some node can become master.
     """
 
     member: Member

@@ -10,7 +10,7 @@ from peerupgrade.core.messages.inputs import TimerFired
 
 @dataclass(slots=True)
 class Timers:
-    """Sets timers, and recognizes a fired timer that was replaced or cancelled meanwhile."""
+    """Sets a node's timers, and detects the firing of a timer since replaced or cancelled."""
 
     _tokens: dict[Timer, int] = field(default_factory=dict)
 

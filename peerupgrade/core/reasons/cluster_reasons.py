@@ -41,9 +41,9 @@ def frozen(freeze: Freeze) -> Blocker:
 
 @reason("Wait, or `peerupgrade bake end`.", Trait.IN_PROGRESS)
 def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms: int) -> Blocker:
-    """All members must have the next version for `bake_s` first (R50).
+    """All members must run the next version for `bake_s` seconds before it is activated (R50).
 
-    The acting version rises only after that waiting time, so that a rollback stays possible.
+    The acting version rises only after this bake time, so that a rollback stays possible.
     """
     if bake is None:
         since_ms = record.upgrade.started_at_ms if record.upgrade is not None else 0

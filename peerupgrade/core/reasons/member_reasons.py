@@ -141,7 +141,12 @@ def not_informed(change: Repartition, member: Member) -> Blocker:
     Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
 def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
-    """A member may still show the provisional behaviour of a version that was taken back (R37)."""
+    """A member may still show the provisional behaviour of a version that was taken back (R37).
+
+    During probation, a period before the acting version rises, the next version's behaviour is on
+    provisionally. The probation was cancelled, and this member has not confirmed that it has turned
+    the behaviour off.
+    """
     predicate = f"has not confirmed that the provisional behaviour of {record.floor} is over"
     return _missing(not_withdrawn.code, member.id, 0, predicate)  # the time is not recorded
 
@@ -214,7 +219,7 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
 
 @reason("Restart it, or exclude it.", Trait.MEMBER | Trait.UNRESPONSIVE)
 def not_attached(member: Member, since_ms: int) -> Blocker:
-    """A member has not compared its state with a store that lost writes (R16)."""
+    """A member has not sent its saved state to a store that may have lost writes (R16)."""
     predicate = "has not reported its persisted state since the store changed"
     return _missing(not_attached.code, member.id, since_ms, predicate)
 

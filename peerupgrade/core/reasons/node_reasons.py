@@ -29,7 +29,7 @@ def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
 
 @reason("Check the store and the lock servers.")
 def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocker:
-    """No node holds the lock.
+    """No node holds the master's lock.
 
     The nodes elect their master, which makes all decisions, by taking that lock.
     """

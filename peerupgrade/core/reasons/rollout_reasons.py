@@ -61,7 +61,10 @@ def under_way(rollout: Rollout, left: str) -> Blocker:
 
 
 def may_need_action(under_way: Blocker) -> Blocker:
-    """Reword a rollout's blocker to point to the other reasons instead of "no action needed"."""
+    """Return the blocker "a rollout is in progress" with advice to see the other blockers.
+
+    That advice replaces "no action needed".
+    """
     return replace(under_way, action=under_way.action.replace(_WAIT, "see the other reasons"))
 
 
@@ -316,7 +319,7 @@ def silent(step: Blocker, name: str) -> Blocker:
 
 @reason("Do it, then send SIGHUP to the agent.", Trait.STOPPED_STEP)
 def step_manual(member: Member, progress: TurnProgress) -> Blocker:
-    """A step waits for an operator."""
+    """A step of a node's upgrade waits for an operator to install or restart by hand."""
     name, what = member.id, f"it has {progress.before}, and {progress.version} is to be installed"
     do = f"install {progress.version} on {name}, start its program again and send its agent SIGHUP"
     if progress.task:
@@ -329,7 +332,7 @@ def step_manual(member: Member, progress: TurnProgress) -> Blocker:
 
 @reason("Fix the cause, then `peerupgrade upgrade retry NODE`.", Trait.STOPPED_STEP)
 def step_failed(member: Member, progress: TurnProgress) -> Blocker:
-    """A step failed."""
+    """A step of a node's upgrade, such as install, has failed."""
     name, decide = member.id, _decide(member.id, progress)
     if progress.step is TurnStep.PREPARE:
         decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
@@ -340,7 +343,7 @@ def step_failed(member: Member, progress: TurnProgress) -> Blocker:
 
 @reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP)
 def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
-    """A step was interrupted, and its result is unknown."""
+    """A step of a node's upgrade was interrupted, and its result is unknown."""
     name, note = member.id, _note(progress)
     evidence = (
         f"{shown_step(progress.step)} was interrupted on {name}, and its result is unknown{note}"
@@ -458,7 +461,7 @@ def _after_repair(member: Member, rollout: Rollout) -> str:
 
 @reason("Wait.", Trait.IN_PROGRESS)
 def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
-    """An upgraded node must run for a while."""
+    """An upgraded node must run for a while before the next node is taken down."""
     soak_ms = rollout.strategy.soak_ms
     return Blocker(
         soaking.code,
@@ -472,7 +475,10 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
 
 @reason("Wait.", Trait.EXPECTED, code="stage")
 def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blocker:
-    """Upgraded nodes must run for a while before the next stage."""
+    """Upgraded nodes must run for a while before the next stage.
+
+    A stage is a number or percentage of members after which the rollout waits.
+    """
     return Blocker(
         in_stage.code,
         "",
@@ -484,7 +490,7 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
 
 @reason("Wait, or `upgrade change --bake 0s`.", Trait.OF_ROLLOUT | Trait.IN_PROGRESS)
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
-    """All nodes must run the new version for a while."""
+    """All nodes must run the new release for a while before the acting version rises."""
     return Blocker(
         baking.code,
         "",
@@ -517,7 +523,7 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
 
 @reason("Wait for the window, or change it.", Trait.EXPECTED)
 def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
-    """Nodes may not be taken down now.
+    """The rollout waits for its start time or for a maintenance window.
 
     `begins_ms` is when nodes may next be upgraded.
     """
@@ -543,9 +549,10 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
 
 
 def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
-    """Return the blocker for a tool that keeps its permission to take a node down.
+    """Return the blocker for a script that has not returned its slot for a node.
 
-    The node is up again or has left the cluster, so the tool has probably forgotten its slot.
+    A slot is the permission to take one node down. The node is up again or has left the cluster, so
+    the script has probably forgotten to return the slot.
     """
     state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
     return Blocker(
