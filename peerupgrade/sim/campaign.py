@@ -23,11 +23,11 @@ class Campaign:
     """The summed results of many simulations, each with its own random seed.
 
     Attributes:
-        took_s: The seconds of real time that they took.
+        took_s: The seconds of real time that the simulations took.
         fired: How often each fault happened.
         sprung: How often a node was made to fail at each crash point, which is the moment just
             before or after an action such as a write to disk.
-        exercised: How often each invariant could have broken.
+        exercised: For each invariant, the number of situations in which it could have broken.
     """
 
     seeds: int = 0

@@ -30,9 +30,10 @@ _LOST_ANSWERS = 0.2
 
 @dataclass(slots=True, eq=False)
 class Orchestrator:
-    """A simulated script that upgrades nodes in turn, with the store's permission for each.
+    """A simulated script that upgrades one node after the other.
 
-    When it dies, a successor of the same name adopts these permissions (slots).
+    It asks the store for permission (a slot) before it takes a node down. If the script dies, the
+    next script of the same name takes over its slot.
     """
 
     world: Kernel
@@ -43,8 +44,8 @@ class Orchestrator:
     def begin(self) -> None:
         """Start the simulated upgrade script.
 
-        It first finishes any node that an earlier script of the same name had permission to take
-        down.
+        If an earlier script of the same name still holds the permission to take a node down, this
+        script upgrades that node first.
         """
         slots = self.world.store.state.slots.values()
         adopted = next((slot.id for slot in slots if slot.by == self.name), None)

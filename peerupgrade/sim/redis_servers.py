@@ -33,7 +33,7 @@ REPLICA_LAG_S = (
 
 @dataclass(slots=True)
 class SimStore:
-    """A simulated Redis server with the store's rules, and a lagging copy such as a replica.
+    """A simulated Redis server that acts as the store, with a second copy of its data that lags.
 
     Attributes:
         state: The data of the server.
@@ -61,7 +61,11 @@ class SimStore:
 
     @property
     def verified_record(self) -> ClusterRecord | None:
-        """The cluster record, or None if the members have not checked it since the last restart."""
+        """The cluster's state, or None if it is missing or may be outdated.
+
+        After a restart of the server, the state counts as possibly outdated until the members have
+        checked that no writes were lost.
+        """
         record = self.state.record
         return record if record is not None and record.identity == self.identity else None
 
@@ -84,7 +88,7 @@ class SimStore:
         return reply, messages
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a request for the master's lock; the store is also the first lock server.
+        """Execute a request to acquire, extend or release the master's lock on this server.
 
         Return the reply, and the broadcasts that the request causes.
         """

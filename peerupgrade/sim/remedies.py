@@ -139,9 +139,9 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
 
 
 def _return_slots(world: World) -> None:
-    """Give back the permissions to take nodes down that ended scripts still hold.
+    """Give back the permissions to take nodes down that are left over from upgrade scripts.
 
-    A rollout returns its own.
+    Permissions that belong to a rollout are left alone, because the rollout gives them back itself.
     """
     for node_id, slot in list(world.store.state.slots.items()):
         if not slot.rollout_id:
@@ -230,7 +230,10 @@ def _install_newer(world: World, name: str) -> None:
 
 
 def _exclude_old_self(world: World, name: str) -> None:
-    """Exclude a member whose machine is gone, or now runs a node with another identity."""
+    """Exclude the named member if its machine is gone, or now runs a node with a new identity.
+
+    A node gets a new identity when its machine loses its disk, for example.
+    """
     member = world.store.state.members.get(name)
     machine = world.machines.get(name)
     if member is None or (machine is not None and machine.node is None):

@@ -57,7 +57,8 @@ START, UPGRADE = "node started", "node upgraded"
 class Happening:
     """An event planned for a simulation: a node's start or upgrade, or a fault.
 
-    `subject` names its machine, unless that is chosen at random when the event happens.
+    `subject` names the machine concerned. It is "" if the machine is chosen at random when the
+    event happens.
     """
 
     number: int
@@ -206,7 +207,7 @@ class Director:
             self.happened.append(happening)
 
     def _upgrade(self, name: str) -> bool:
-        """Install the second release on a machine and restart it, unless it already has that.
+        """Upgrade the named machine to the simulation's second release, and restart its node.
 
         Return False if the machine does not exist, or needs no upgrade.
         """

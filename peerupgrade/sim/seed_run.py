@@ -94,9 +94,9 @@ def run_seed(
 
 
 def shrink_seed(seed: int, nodes: int) -> SeedResult:
-    """Rerun a failing simulation with as few of its planned events as break the same invariant.
+    """Shrink a failing simulation by dropping planned events while the same invariant breaks.
 
-    Return the result of that smallest run, which includes a readable account of what happened.
+    Return the result of the smallest run, which includes a readable account of what happened.
     """
     failed = run_seed(seed, nodes)
 
@@ -147,7 +147,7 @@ def _has_crashed_program(world: World) -> bool:
 
 
 def _end_faults(world: World) -> None:
-    """Stop all faults, and undo those that last.
+    """Stop injecting faults, and repair lasting ones such as full disks and cut connections.
 
     Faults that are set to strike a node just before or after a certain action stay in place. Many
     simulations raise the acting version only from now on, and would otherwise never test those

@@ -271,7 +271,8 @@ class World(Kernel):
     def execute(self, request: Request, sender: str, store: SimStore | None = None) -> Reply:
         """Execute a request on a simulated store, send its broadcasts, and return the reply.
 
-        Without `store`, every server that the request concerns does its part at this moment.
+        If `store` is None, the request is executed at once on all servers that it concerns, because
+        shared data may be split across several.
         """
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))

@@ -51,9 +51,9 @@ class Checker:
         epochs: The token that identifies each elected master, by the id of the cluster and the
             number of the master's term (its epoch).
         commits: The cluster id, master's term and sequence number of each decision that was stored.
-        operated: For each node, the last version at which it operated, with the number of
-            downgrades before that.
-        operated_since_loss: The nodes that have operated since the store last lost writes.
+        operated: For each node, the last version that it behaved as, and the number of cluster
+            downgrades that it knew of then.
+        operated_since_loss: The nodes that have served since the store last lost writes.
         completed: The upgrades that were declared complete.
         partitions_lost: True once a server with a part of the shared data may have lost writes.
     """
@@ -406,7 +406,11 @@ class Checker:
         )
 
     def _check_reported(self, world: Kernel, store: SimStore) -> None:
-        """Check that the store has the installed version of each member that could report it."""
+        """Check that the store knows the installed version of each running member (S22).
+
+        A member is checked only once it has had enough answers from the store to have reported that
+        version.
+        """
         record = store.state.record
         for machine in world.machines.values():
             member = store.state.members.get(machine.name)
@@ -424,9 +428,9 @@ class Checker:
     def _attached(self, world: Kernel, before: ClusterRecord | None) -> None:
         """Reset the expected shared data if a returning member has changed which servers hold it.
 
-        After the store has lost writes, each member hands it the cluster state that it remembers.
-        That state may belong to an earlier cluster, or divide the data among the servers
-        differently. The documents that are on those servers then become the expected ones.
+        After the store has lost writes, each member sends the store its own saved copy of the
+        cluster's state. That state may belong to an earlier cluster, or divide the data among the
+        servers differently. The documents that are on those servers then become the expected ones.
         """
         record = world.store.state.record
         if record is None or record.acting is None:
@@ -439,7 +443,8 @@ class Checker:
     def _check_layout(self, world: Kernel, record: ClusterRecord) -> None:
         """Check that the store has not forgotten on which servers its members keep shared data.
 
-        The store must have the newest layout of the data that any serving member knows (S29).
+        The store's assignment of the data to servers must be at least as new as the assignment that
+        any serving member has saved (S29).
         """
         members = world.store.state.members
         for machine in world.machines.values():

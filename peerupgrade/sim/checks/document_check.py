@@ -109,8 +109,8 @@ class DocumentCheck:
 
         Args:
             stores: The servers with shared data.
-            data: The version to which the cluster says that all data was converted; no document may
-                be older.
+            data: The version to whose format the cluster claims to have converted all shared data.
+                No document may have an older format.
             operating: The nodes that must be able to read the documents.
             lasting: Whether to check the formats of the documents. Pass False once a server without
                 a replica has lost writes, because old formats can then unavoidably return.

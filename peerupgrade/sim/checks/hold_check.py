@@ -1,4 +1,4 @@
-"""Tracks the operator's hold, during which the acting version must not rise (S12)."""
+"""Tracks an operator's order that the acting version must not rise, called a hold (S12)."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ class HoldCheck:
             self.hold = None
 
     def downgraded(self, record: ClusterRecord) -> None:
-        """Remember the order that keeps the acting version from rising again after a downgrade."""
+        """Remember the order not to raise the acting version (the hold) that a downgrade has set.
+
+        `record` is the state of the cluster after the downgrade.
+        """
         self.hold, self.generation = record.hold, record.generation
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:

@@ -1,4 +1,4 @@
-"""Checks that the simulator and the explorer share.
+"""Checks of the invariants, shared by the random simulator and the exhaustive search (explorer).
 
 `reference_model.invariants` says what must never happen. These functions pass it the facts that
 both the simulator and the explorer know, and raise `ViolationError` for the first violation.
@@ -64,13 +64,14 @@ def check_operating(
     *,
     store_lost: bool,
 ) -> invariants.ActingOrder:
-    """Check a node's switch to a version: it has saved the version first, and does not go back.
+    """Check that a node has saved the version that it switches to, and does not fall back.
 
-    Going back is allowed in a downgrade. `known` is the result of the previous call for this node,
-    if any. `store_lost` is True once the store has lost writes.
+    A switch to an older version is allowed only in a downgrade. `known` is the result of the
+    previous call for this node, if any. `store_lost` is True once the store has lost writes.
 
     Returns:
-        The node's new position: the number of downgrades that it knows, and the version's key.
+        The number of downgrades that the node knows of, and the sort key of `version`. Pass this
+        pair as `known` in the next call.
     """
     record = disk.record
     reached = (record.downgrades if record is not None else 0, version.key)
@@ -103,15 +104,15 @@ def check_turn_step(
     *,
     operates: bool,
 ) -> None:
-    """Check that an upgrade step runs only once, and installs only on a drained node.
+    """Check that an upgrade step runs only once, and installs nothing on a node in service.
 
     Args:
         node_id: The name of the node on which the step begins.
         progress: The step, and the node upgrade (turn) to which it belongs.
-        ended: The node upgrade, step and attempt number of every step that has already run on the
-            node.
+        ended: The steps that have already run on the node, each as (id of the node's upgrade, step,
+            number of the attempt).
         member: The store's entry for the node; None if it has none, or may have lost writes.
-        operates: Whether the node still operates.
+        operates: Whether the node still serves.
     """
     require(invariants.step_ran_once(node_id, ended, progress))
     if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):

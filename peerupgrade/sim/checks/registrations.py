@@ -120,11 +120,12 @@ class Registrations:
         self._registered(member.id, incarnation)
 
     def store_verified(self, now_s: float) -> None:
-        """Let the exemption from checks end soon for members that may have outdated versions.
+        """Set a deadline for the members that are exempt from checks because they returned late.
 
-        These members were missing from the store while it lost writes again. They can learn the
-        current state only once all members have checked the store's contents, which has happened at
-        `now_s`. They get a few more seconds to do so.
+        These members were missing from the store while it lost writes a second time, so they may
+        have missed a rise of the acting version. At `now_s`, the members have finished checking the
+        store's contents, and the late ones can learn the current state. Their exemption ends a few
+        seconds later.
         """
         self.late = {
             registered: min(until_s, now_s + _INFORMED_S)
@@ -168,7 +169,7 @@ class Registrations:
 
 
 def _has_settled_without(store: SimStore, member: Member) -> bool:
-    """True if all shared data was converted past the version at which a node last operated."""
+    """True if all shared data was converted to a newer version than the member last behaved as."""
     record = store.state.record
     data = record.data if record is not None else None
     return data is not None and member.operating is not None and member.operating < data

@@ -35,9 +35,11 @@ class RolloutCheck:
     down.
 
     Attributes:
-        down: The members that were taken down by permission, and do not operate again yet.
-        ran: The turn, step and attempt of what has run on each machine since it last lost its disk.
-        upgraded: For each rollout, the turns that install its version or run its task.
+        down: The members that were taken down with a slot, and do not serve again yet.
+        ran: For each machine, the steps that have run since it last lost its disk, each as (id of
+            the turn, step, number of the attempt).
+        upgraded: For each rollout, the ids of the turns that install its version or run its task,
+            such as a restart.
         ready: For each node, the id of the last prepare step (such as a download) that has
             succeeded.
         ran_task: For each node, the turn in which it last ran a task.
@@ -179,10 +181,11 @@ class RolloutCheck:
         had.setdefault(machine.name, (token, progress.before))
 
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
-        """Check that a rollout which has ended did its work on every node that was not skipped.
+        """Check that a finished rollout (a node-by-node upgrade or task) has missed no node.
 
-        After a task, such as a restart, each node must have run it. After a downgrade or a
-        rollback, each must have the older version. Ordinary upgrades are not checked here.
+        Nodes that were skipped are exempt. After a task, such as a restart, each node must have run
+        it. After a downgrade or a rollback, each must have the older version. Ordinary upgrades are
+        not checked here.
         """
         record, members = store.state.record, store.state.members
         if rollout.kind.keeps_versions and rollout.phase.goes_forward:
@@ -212,7 +215,10 @@ class RolloutCheck:
                 )
 
     def turns_given(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
-        """Check that the nodes which a rollout has just chosen may be taken down safely."""
+        """Check that it is safe to take down the nodes that the master has just chosen to upgrade.
+
+        `record` is the state of the cluster with that decision.
+        """
         rollout, members = record.rollout, store.state.members
         assert rollout is not None
         now = (record.epoch, record.revision)
@@ -245,6 +251,7 @@ def _is_member(world: Kernel, machine: Machine) -> bool:
 def _forgets_slots(world: Kernel) -> bool:
     """True if the store's loss of writes may include permissions to take nodes down (slots).
 
-    A replica has all slots, so they are lost only without a replica, or if the store was wiped.
+    Every slot is copied to the store's replica. So slots are lost only if there is no replica, or
+    if the store was wiped.
     """
     return not world.store.with_replica or world.store.state.record is None

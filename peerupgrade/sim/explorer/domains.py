@@ -213,7 +213,8 @@ def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
     Each is a pair of the field's name and the way in which its values are compared.
 
     Raises:
-        TypeError: The type of a field allows several ways, and this module does not list the field.
+        TypeError: A field's type does not determine how to compare it, and this module has no rule
+            for that field.
     """
     names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
     declared = [(name, _domain_of(_declaring(kind, name), name)) for name in names]

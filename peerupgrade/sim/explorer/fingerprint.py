@@ -77,7 +77,7 @@ class _Flat:
         self.values: list[Any] = []
 
     def extend(self, other: _Flat) -> None:
-        """Append the items of another flattened value."""
+        """Append the items of `other`, another part of a cluster state that is to be hashed."""
         self.plain += other.plain
         self.domains += other.domains
         self.values += other.values
@@ -175,7 +175,10 @@ def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
 
 
 def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
-    """True if a node still awaits the reply to a request, having sent no newer one instead."""
+    """True if a node still awaits the reply to the request with the number `call`.
+
+    The node stops waiting once the same part of it (`requester`) has sent a newer request.
+    """
     assert node is not None
     match requester:
         case Requester.MASTERSHIP:
@@ -242,7 +245,10 @@ def _flatten_registration(state: StoreState, name: str) -> _Flat:
 
 
 def _snapshots(host: Host) -> list[Snapshot]:
-    """Return the copies of the store's state that a machine's master holds or will receive."""
+    """Return the copies of the store's state that a machine's node has read as master.
+
+    Copies in replies that are still on their way to the node are included.
+    """
     snapshots = [
         reply.reply.snapshot for reply in host.replies if isinstance(reply.reply, SnapshotRead)
     ]
@@ -357,7 +363,10 @@ def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
 
 
 def _is_under_way(cluster: ManualCluster) -> bool:
-    """True if a message is on its way to any node, which may bring it outdated state."""
+    """True if any broadcast or reply of the store is still on its way to a node.
+
+    Such a message may contain an outdated state of the cluster.
+    """
     return any(
         host.record_messages or host.member_messages or host.replies
         for host in cluster.hosts.values()
@@ -496,7 +505,10 @@ class _Names:
         self._numbers = {"": 0}
 
     def __call__(self, flat: _Flat) -> list[int]:
-        """Return a number for each token or id in a flattened value, the same for equal ones."""
+        """Return a number for each token or id in a part of a cluster state that is to be hashed.
+
+        Equal tokens or ids get the same number.
+        """
         numbers = self._numbers
         return [
             numbers.setdefault(value, len(numbers))
@@ -512,11 +524,11 @@ def _ranks(values: Iterable[int]) -> dict[int, int]:
 def _counted_on(values: Iterable[int], counter: int, *, apart: bool) -> _Renumbering:
     """Return a function that renumbers a counter's values, so that equivalent states hash alike.
 
-    A value from `counter` on is replaced according to its distance from `counter`. A lower value is
-    replaced by its rank, or by 0 if the order does not matter.
+    A value of `counter` or higher is replaced according to its distance from `counter`. A lower
+    value is replaced by its rank among the lower values, or by 0 if the order does not matter.
 
     Args:
-        values: All values that occur in the cluster.
+        values: All values of this counter that occur anywhere in the cluster's state.
         counter: The counter's current value in the store, or in its replica if that is lower.
         apart: Whether the order of lower values matters, because messages are still under way.
     """

@@ -18,10 +18,10 @@ from peerupgrade.sim.explorer.manual_host import Host, Move
 def immediate_event(
     host: Host, kinds: AbstractSet[str], store: StoreState, clock_s: float
 ) -> Move | None:
-    """Return a machine's next event that needs no exploring in different orders, or None.
+    """Return a machine's next event whose timing cannot affect other nodes, or None.
 
-    The explorer runs such an event at once, because its timing cannot affect other nodes. `kinds`
-    names the events that count as such.
+    The explorer, which otherwise tries every order of events, runs such an event at once. `kinds`
+    names the kinds of events that may be treated in this way.
     """
     if not host.awake:
         return None
@@ -42,7 +42,10 @@ def _is_immediate(host: Host, kind: str, kinds: AbstractSet[str]) -> bool:
 
 
 def _allows_switch(host: Host) -> bool:
-    """True if a machine is saving a new acting version, which it may use once that is on disk."""
+    """True if the state that a machine is writing to disk has a new acting version.
+
+    The machine's node may switch to that version once the write has ended.
+    """
     saving, saved = host.saving, host.disk.record
     assert saving is not None
     if saving.record is None:
@@ -61,7 +64,7 @@ def _is_immediate_request(
 
 
 def _changes_nothing(request: requests.Request, store: StoreState) -> bool:
-    """True if the request changes nothing in the store that another node looks at."""
+    """True if a request leaves unchanged everything in the store that other nodes depend on."""
     if not isinstance(request, requests.Report):
         return isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Claim)
     member = store.members.get(request.id)

@@ -69,7 +69,7 @@ class ClusterConfig:
 
 
 class ServedRequest(NamedTuple):
-    """A request that the store has executed, with the cluster record before and after it."""
+    """A request that the store has executed, with the cluster's state before and after it."""
 
     sender: str
     request: Request

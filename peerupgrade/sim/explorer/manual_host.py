@@ -1,4 +1,4 @@
-"""A machine of the explorer: its disk, its process, and everything that the process waits for."""
+"""A machine in the search of all event orders: its disk, its process, and its pending work."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Draws:
         return a
 
     def getrandbits(self, k: int, /) -> int:
-        """Return a number that no host has drawn before."""
+        """Return a unique number instead of random bits; no simulated machine gets the same one."""
         self.count += 1
         return self.host << 32 | self.count
 
@@ -58,8 +58,8 @@ class Host:
     """One machine of an explored cluster: its disk, its node, and the node's pending work.
 
     Attributes:
-        life: The number of the process that runs or ran last.
-        stalled: Whether broadcasts to it are delayed.
+        life: The sequence number of the machine's current or last node process.
+        stalled: Whether the store's broadcasts to this machine are delayed.
         stopped: Whether the process ended gracefully.
         slept_at_call: The value of `called` when the node was paused. It is None again once the
             store has answered a later request.
@@ -68,9 +68,10 @@ class Host:
         locking: The requests on their way to lock servers.
         saving: The state that is being written to disk.
         switching: The number of the attempt to switch the version, while its callbacks run.
-        draining: The number of that attempt, while operations under the old version finish.
-        shown: The version that was on trial, and whose behaviour unfinished operations may still
-            use.
+        draining: The number of the attempt to switch the version, while operations under the old
+            version finish.
+        shown: A version whose behaviour was turned on provisionally, before the acting version
+            rose, and that unfinished operations may still use.
         record_messages, member_messages: The broadcasts on their way, by their channel.
         flat: This machine's state as a list of values for hashing, cached until it changes.
     """
@@ -189,5 +190,8 @@ class Host:
 
 
 def numbered(kind: str, host: str, waiting: Sequence[object]) -> list[Move]:
-    """Return an explorer event of the given kind for each message that waits at a host."""
+    """Return one possible event of the given kind for each message in `waiting`.
+
+    Each event names the machine `host`, and the index of its message.
+    """
     return [Move(kind, host, index) for index in range(len(waiting))]

@@ -123,11 +123,11 @@ def _check_moment(cluster: ManualCluster, observer: Observer) -> None:
 
 
 def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:
-    """True for a node without a lease that the store has forgotten, and that cannot know it.
+    """True if the store has forgotten this node, and the node cannot know that yet.
 
-    That is the case from when the node is paused until its next answer from the store. The checks
-    leave such a node out, because the cluster cannot wait for a node that it does not know. The
-    node stops serving once it finds out.
+    This applies only to clusters without leases, from when the node is paused until its next answer
+    from the store. The checks leave such a node out, because the cluster cannot wait for a node
+    that it does not know. The node stops serving once it finds out.
     """
     forgotten = host.name in observer.forgotten and not cluster.config.lease_s
     return forgotten and host.slept_at_call is not None

@@ -266,9 +266,10 @@ def _count(result: Result, move: Move, journal: Journal) -> None:
 
 
 def _check_recovery(world: SmallWorld, result: Result) -> str:
-    """Return a violation if, without further faults, the upgrade is stuck for no stated reason.
+    """Check that the upgrade completes from this state once the faults stop, or says why not.
 
-    If it completes, or `peerupgrade why` would name a reason, count that in `result` and return "".
+    If the upgrade completes, or `peerupgrade why` would name a reason why it is stuck, count that
+    outcome in `result` and return "". Otherwise return the text of the violation.
     """
     world = copy(world)
     world.cluster = cluster = world.cluster.clone()
@@ -308,7 +309,11 @@ def _recovers(world: SmallWorld) -> bool:
 
 
 def _maintain(world: SmallWorld, host: Host) -> None:
-    """Do what an operator does: start a node that is down or was refused, upgrade the others."""
+    """Act on one machine as an operator would, to help the upgrade complete.
+
+    Start the node if it is down. Otherwise upgrade it if the cluster is ready for that, or restart
+    it if the cluster has refused to admit it.
+    """
     record = world.cluster.store.state.record
     acting = record.acting if record is not None else None
     newest = parse_version(world.config.versions[-1])

@@ -87,7 +87,7 @@ class Faults:
         crashes, pauses: The crashes and pauses of a node's process.
         losses: The losses of the store's last writes.
         stalls: The delays of all broadcasts to a node.
-        put_backs: The times that a careful operator returns a node to the previous version.
+        put_backs: The times that an operator reinstalls the previous release on a node.
     """
 
     crashes: int = 0
@@ -97,7 +97,7 @@ class Faults:
     put_backs: int = 0
 
     def cover(self, other: Faults) -> bool:
-        """True if at least as many faults of each kind are left as in `other`."""
+        """True if this object allows at least as many further faults of each kind as `other`."""
         return all(getattr(self, kind.name) >= getattr(other, kind.name) for kind in fields(Faults))
 
 
@@ -107,10 +107,11 @@ class Config:
 
     Attributes:
         in_place: Whether software is replaced under the running process, without a restart.
-        swift: Whether a node that stops for other software starts again before anything else
-            happens.
-        with_replica: Whether writes are lost by failovers, or else by a restart of the only server.
-        lost_writes: The maximum number of writes that a loss takes.
+        swift: Whether a node that is stopped to install another release starts again before
+            anything else happens.
+        with_replica: If True, the store loses writes by failing over to a replica. If False, it
+            loses them by a restart of its only server.
+        lost_writes: The maximum number of writes that the store loses at once.
         begins_before: If given, the search starts when every node has the next version and the
             master is about to store this kind of decision. The shorter search can afford more
             faults.
@@ -222,7 +223,11 @@ class SmallWorld:
                 yield Move("stop", host.name)
 
     def _may_upgrade(self, host: Host) -> bool:
-        """True if a careful operator, who skips no version, would upgrade the node now."""
+        """True if the release installed on a machine is not newer than the acting version.
+
+        A careful operator installs the next release only then, so that the cluster skips no
+        version.
+        """
         record = self.cluster.store.state.record
         return record is not None and record.acting is not None and host.installed <= record.acting
 
@@ -257,7 +262,10 @@ class SmallWorld:
         return members + sum(state.record.order) - sum(kept.record.order)
 
     def _version(self, text: str) -> tuple[Version, Version]:
-        """Parse a version, and return it with the oldest one it supports: the release before it."""
+        """Return a release's parsed version, and the lowest version that the release supports.
+
+        In the explored cluster, each release supports the release just before it.
+        """
         index = self.config.versions.index(text)
         return parse_version(text), parse_version(self.config.versions[max(0, index - 1)])
 
@@ -395,10 +403,11 @@ def formed(config: Config) -> SmallWorld:
 
 
 def _roll_out(cluster: ManualCluster, config: Config) -> None:
-    """Start a rollout that skips every node, only to give the upgrade a trial period.
+    """Give the explored upgrade a trial period, in which new behaviour can still be taken back.
 
-    The nodes are upgraded from outside. In the trial period (probation), new behaviour is on before
-    the acting version rises, and can still be taken back.
+    In that period (the probation), the behaviour is on although the acting version has not risen.
+    Only a rollout can have a probation, so one is started here. It skips every node, because the
+    explorer upgrades the nodes itself.
     """
     record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None

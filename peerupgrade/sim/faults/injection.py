@@ -15,13 +15,16 @@ _Options = ParamSpec("_Options")
 
 @dataclass(slots=True)
 class Injection:
-    """One occurrence of a simulated fault, with the world and its own random generator."""
+    """What a simulated fault needs in order to happen: the cluster, and a random generator."""
 
     world: World
     rng: Random
 
     def pick_machine(self, *, alive: bool = True) -> Machine | None:
-        """Pick a random machine whose node runs (or is down, if not `alive`); None if none is."""
+        """Pick a random machine whose node is running, or is down if `alive` is False.
+
+        Return None if there is no such machine.
+        """
         candidates = [m for m in self.world.machines.values() if (m.node is not None) is alive]
         return self.rng.choice(candidates) if candidates else None
 
@@ -65,9 +68,10 @@ Fault: TypeAlias = Callable[[Injection], bool]  # False if the fault could not h
 def on_a_machine(
     happen: Callable[Concatenate[Injection, Machine, _Options], bool | None],
 ) -> Callable[Concatenate[Injection, _Options], bool]:
-    """Decorator: make a fault of a function, by calling it with a random running machine.
+    """Decorator: turn a function into a simulated fault that strikes a random running machine.
 
-    The fault has not happened if no machine runs, or if the function returns False.
+    The function gets that machine as its second argument. The decorated function returns whether
+    the fault has happened: False if no machine runs, or if the original function returns False.
     """
 
     def strike(fault: Injection, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:

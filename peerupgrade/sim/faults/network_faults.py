@@ -53,9 +53,10 @@ def slow_link(fault: Injection, machine: Machine) -> None:
 
 
 def cut_locks(fault: Injection) -> bool:
-    """Cut one machine off from the servers that elect the master, except the store itself.
+    """Cut a random machine off from the extra servers that vote in the master's election.
 
-    Return False if the fault could not happen, for example because there are no such servers.
+    The store, which also votes, stays reachable. Return False if the fault could not happen, for
+    example because there are no extra servers.
     """
     return bool(fault.world.locks) and cut(fault, ("locks_cut",))
 
@@ -75,7 +76,7 @@ def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
 
 
 def reconnect(fault: Injection, machine: Machine) -> None:
-    """Note that a machine was cut off until now, and subscribe it to broadcasts again."""
+    """Record that a machine's disconnection has ended, and renew its broadcast subscriptions."""
     machine.link.cut_until_s = fault.world.agenda.now_s
     fault.world.network.resubscribe(machine)
 

@@ -70,7 +70,7 @@ def pause(fault: Injection) -> bool:
 
 
 def arm(fault: Injection) -> bool:
-    """Make the next machine that reaches a randomly chosen crash point crash, pause or fail.
+    """Choose a random crash point, and make the next node that reaches it crash, pause or fail.
 
     A crash point is the moment just before or after a node changes something outside itself, such
     as its disk or the store. The result is always True, because the fault can always be set up.
@@ -160,10 +160,8 @@ def end_program(fault: Injection) -> bool:
 def fail_once_everywhere(fault: Injection, counter: str) -> bool:
     """Make the next hook or the next upgrade step fail on each machine.
 
-    Return False if there are no machines.
-
-    `counter` is "hook_fails" or "step_fails". A hook is a function, such as a migration, that the
-    master runs once for the cluster.
+    `counter` says which: "hook_fails" or "step_fails". A hook is a function, such as a migration,
+    that the master runs once for the cluster. Return False if there are no machines.
     """
     for machine in fault.world.machines.values():
         setattr(machine, counter, 1)

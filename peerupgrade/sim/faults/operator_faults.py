@@ -72,7 +72,7 @@ _WATCHES = 50  # how often an operator looks for the moment to give up
 
 @on_a_machine
 def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
-    """Restart a random node with a release that is `releases` newer than its own.
+    """Upgrade a random node by the number of releases in `releases`, and restart it.
 
     Return False if no node runs, or if there is no such release.
     """
@@ -84,11 +84,11 @@ def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
 
 
 def replace_in_place(fault: Injection) -> bool:
-    """Install the next release beside a running agent, and let it notice as on SIGHUP.
+    """Install the next release on a random agent's machine, without restarting the agent.
 
-    Return False if no agent is found that can get a newer release.
-
-    Embedded nodes are left out, because their program would have to restart.
+    The agent then reads the installed version again, as on SIGHUP. Embedded nodes are left out,
+    because their program would have to restart. Return False if no agent is running, or if the
+    chosen agent already has the newest release.
     """
     agents = [m for m in fault.world.machines.values() if m.node and not m.has_program]
     machine = fault.rng.choice(agents) if agents else None
@@ -116,7 +116,11 @@ def put_back(fault: Injection) -> bool:
 
 
 def _replace(fault: Injection, machine: Machine, version: int) -> None:
-    """Install a release; then the agent reads it again (SIGHUP), or the process restarts."""
+    """Install a release on a machine, and make its node notice the change.
+
+    The node is restarted or, if it is an agent, sometimes only told to read the installed version
+    again (SIGHUP).
+    """
     world = fault.world
     if world.machines.get(machine.place) is not machine or machine.version == version:
         return
@@ -161,9 +165,9 @@ def release(fault: Injection) -> bool:
 
 
 def freeze(fault: Injection) -> bool:
-    """Freeze all upgrades from now on or a little later, and perhaps end that early.
+    """Forbid upgrades for a random period (a freeze), which begins now or a little later.
 
-    Return False if the store has no cluster yet.
+    Sometimes the freeze is lifted early. Return False if the store has no cluster yet.
     """
     world, record = fault.world, fault.world.store.state.record
     if record is None:
@@ -249,7 +253,7 @@ def _install_older(fault: Injection, machine: Machine) -> None:
 
 
 def lower_acting_version(fault: Injection) -> bool:
-    """Ask for a downgrade until it is allowed, and later let the acting version rise again.
+    """Ask for a downgrade, retrying if it is refused, and later let the acting version rise.
 
     At random, the simulated operator also has the older release installed on the nodes, or skips
     the command's own check, so that the master must refuse an unsafe downgrade. Return False if the
@@ -301,9 +305,10 @@ def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | Star
 
 
 def orchestrate(fault: Injection) -> bool:
-    """Start a simulated script that upgrades one node after the other, asking permission first.
+    """Start a simulated operator's script that upgrades one node after the other.
 
-    Return False if no further script can be started.
+    The script asks the store for permission before it takes a node down. Return False if the
+    maximum number of scripts is already running.
     """
     working = fault.world.orchestrators
     free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
@@ -360,9 +365,10 @@ def _carefully(fault: Injection) -> Strategy:
 
 
 def _doubt(fault: Injection, looks: int) -> None:
-    """Perhaps roll back or pause a rollout while its new behaviour is on trial (probation).
+    """At random, roll back or pause an upgrade while its new behaviour can still be taken back.
 
-    If that does not happen now, this function runs again after a delay, up to `looks` more times.
+    That period, before the acting version rises, is called the probation. If the upgrade is not
+    stopped now, this function runs again after a delay, up to `looks` more times.
     """
     record = fault.world.store.state.record
     if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
@@ -374,7 +380,10 @@ def _doubt(fault: Injection, looks: int) -> None:
 
 
 def _windows(fault: Injection) -> tuple[str, ...]:
-    """Return a maintenance window for a rollout that lasts a minute, and opens within a minute."""
+    """Return a one-minute maintenance window, which is open now or opens within a minute.
+
+    A rollout with this window upgrades nodes only during that time.
+    """
     now_ms = fault.world.store.now_ms(fault.world.agenda.now_s)
     minute = now_ms // 60_000 % (24 * 60) + fault.rng.choice((0, 1))
     begin, end = (f"{edge // 60 % 24:02}:{edge % 60:02}" for edge in (minute, minute + 1))
@@ -384,7 +393,8 @@ def _windows(fault: Injection) -> tuple[str, ...]:
 def roll_out_bad(fault: Injection) -> bool:
     """Start a rollout of a bad version, whose health probes fail wherever it is installed.
 
-    Return False if nothing would check the release, or no rollout was started.
+    Return False if the cluster has neither health probes nor checks that could notice the bad
+    version, or if no rollout was started.
     """
     world = fault.world
     if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
@@ -400,10 +410,9 @@ def roll_out_bad(fault: Injection) -> bool:
 def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
     """Start a rollout whose installations may go wrong, and usually roll it back later.
 
-    Always return True, which means that the fault was injected.
-
     An installation can end in another version, or leave a version that cannot be read. If the
-    rollout is refused, it is tried up to `asks` more times.
+    rollout is refused, it is tried up to `asks` more times. Always return True, which means that
+    the fault was injected.
     """
     if roll_out(fault):
         for machine in fault.world.machines.values():
@@ -418,9 +427,8 @@ def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
 def give_up_a_takeover(fault: Injection) -> bool:
     """Start a rollout, and abort it or skip a node just as a new release starts beside the old.
 
-    Always return True, which means that the fault was injected.
-
-    That moment is so short that an abort at a random time almost never meets it.
+    That moment is so short that an abort at a random time almost never meets it. Always return
+    True, which means that the fault was injected.
     """
     _give_up_when_installed(fault, _WATCHES)
     return True
@@ -505,7 +513,7 @@ def leave(fault: Injection) -> bool:
 
 @on_a_machine
 def mark_away(fault: Injection, machine: Machine) -> None:
-    """Mark a random node as away, so that it stops serving for a while."""
+    """Take a random node out of service for a while, by marking it as away."""
     fault.world.feed(machine, SetAway(True))
     fault.later(0.2, 4.0, lambda: fault.world.feed(machine, SetAway(False)))
 
@@ -529,7 +537,7 @@ def resign(fault: Injection) -> bool:
 
 
 def hold(fault: Injection) -> bool:
-    """Hold back the acting version as an operator, and release the hold after a while.
+    """Forbid the acting version to rise, as an operator can, and allow it again after a while.
 
     Return False if the store is down.
     """
@@ -565,11 +573,10 @@ def exclude_stopped(fault: Injection) -> bool:
 
 @on_a_machine
 def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
-    """Ask to exclude a random running node, without confirming that it has stopped.
+    """Ask to remove a random running node from the cluster, without confirming that it stopped.
 
-    Return False if no running member is found, or the store is down.
-
-    The store must refuse unless the node's lease has ended (R7).
+    The store must refuse unless the node's lease has ended (R7). Return False if no running member
+    is found, or the store is down.
     """
     return _exclude(fault, machine, confirm_stopped=False)
 

@@ -9,9 +9,10 @@ from peerupgrade.sim.machines.observed import PartitionRestarted, WritesLost
 
 
 def restart(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill the store and restart it; with `loses_writes`, as in a failover to a lagging replica.
+    """Kill the store's server, and restart it after a random delay.
 
-    Return False if the store is already down.
+    With `loses_writes`, its last writes are lost, as in a failover to a lagging replica. Return
+    False if the store is already down.
     """
     world, store = fault.world, fault.world.store
     if not store.up:
@@ -58,7 +59,7 @@ def split(fault: Injection) -> bool:
 
 
 def rename(fault: Injection) -> bool:
-    """Change the store's Redis replication id, as a promotion does, but break no connection.
+    """Change the store's Redis replication id as a failover would, but keep all connections.
 
     Always return True, which means that the fault was injected.
     """
@@ -99,7 +100,7 @@ def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
 def lose_replica_of_partition(fault: Injection) -> bool:
     """Cut off the replica of one server of shared data, so that no write there is durable.
 
-    The replica returns after a while.
+    The replica returns after a while. Return False if there is no such server with a replica.
     """
     if not (fault.world.partitions and fault.world.config.with_replica):
         return False

@@ -41,16 +41,18 @@ class WorldConfig:
     Attributes:
         before: The versions for which programs have a function that runs once before the acting
             version rises.
-        migrations: The versions for which they have a function that runs once after that.
+        migrations: The versions for which programs have a function that runs once after the acting
+            version has risen.
         supervision: The health rules for programs that agents run, or None if they run none.
         gossip_s: The seconds from one gossip probe to the next, or 0 for no gossip.
-        writes: Whether programs have shared data. Only without it can the cluster downgrade.
+        writes: Whether programs write shared data. The cluster can downgrade only if they do not.
         prepares: The nodes whose upgrade begins with a prepare step, such as a download.
-        checks: The measurements after the upgrade of a node. A bad release measures 1, others 0.
+        checks: The measurements that judge a node after its upgrade. Their value is 1 for a bad
+            release, and otherwise 0.
         bake_s: How long all nodes must run a release before the acting version rises. If it is not
             0, the nodes run in containers without a fixed name or a disk, and some only follow the
             acting version.
-        takes_over: Whether agents start a new release beside the one that serves.
+        takes_over: Whether agents start a new release while the old release still serves.
         lasting_switches: Whether an agent switches its program's version with a command whose
             effect remains after the agent restarts.
     """
@@ -174,7 +176,10 @@ class Kernel(ABC):
         """Execute a request on a simulated store, send its broadcasts, and return the reply."""
 
     def lowest_supported(self, version: int) -> Version:
-        """Return the lowest version that a release supports: the one before it."""
+        """Return the lowest version that a release supports, which is that of the previous release.
+
+        `version` is the index of the release in the simulation's list of releases.
+        """
         return self.versions[max(0, version - 1)]
 
     def why_unhealthy(self, machine: Machine) -> str:

@@ -24,15 +24,17 @@ class Link:
     """The state of a simulated machine's network connections, including their faults.
 
     Attributes:
-        requests_cut: No request reaches the store or its lock.
-        answers_cut: No answer and no broadcast comes back.
-        locks_cut: The other lock servers are unreachable.
+        requests_cut: Whether requests to the store, including those for the master's lock, are
+            lost.
+        answers_cut: Whether the store's answers and broadcasts are lost.
+        locks_cut: Whether the other servers that vote in the master's election are unreachable.
         bus_cut, bus_reorders: Broadcasts are lost, or arrive out of order.
         delay_s: The extra delay of every message.
         mute, deaf: Gossip from this machine, or to it, is lost.
         abandoned: The store's old primary, if this machine still uses it after a failover.
         cut_until_s: When the machine's last disconnection ended.
-        bus_free_s: When the last broadcast arrives; the next one comes later.
+        bus_free_s: When the last broadcast sent so far will arrive. Later broadcasts arrive after
+            that time, to keep their order.
         member_messages: The broadcasts about members that are on their way.
     """
 
@@ -111,15 +113,17 @@ class Machine:
 
     Attributes:
         name: The name of the node.
-        version: The index of the installed version in the world's list.
+        version: The index of the installed release in the simulation's list of releases.
         has_program: Whether the node is embedded in a program. Otherwise it is an agent, which
             neither writes nor converts shared data.
         place: The address, which tells two machines with the same name apart.
         level: The newest version of peerupgrade's own protocol that the machine speaks.
-        life: The number of the process. Events for an earlier process are dropped.
+        life: The sequence number of the node's process. Events for an earlier process are dropped.
         drift, drift_since_s, clock_was_s: The pace of the clock, since when it has had that pace,
             and what it showed then.
-        callback_fails, hook_fails, step_fails: How many more times each of these fails.
+        callback_fails, hook_fails, step_fails: How many more times each of these fails: the
+            program's callback for a new version, a run-once function such as a migration, and an
+            upgrade step.
         refuses_older: Whether the callbacks fail in every switch to an older version.
         switched_to: The version to which the callbacks last switched, or "" after a failure.
         answers_due: How many more answers the node must get from the store before the checks expect
@@ -128,9 +132,10 @@ class Machine:
         unhealthy: Whether the program's probes fail, whatever is installed.
         installs: Whether the node installs releases in a rollout; otherwise an operator does.
         observes: Whether the node only follows the acting version, and never causes it to rise.
-        install_ends: By how many releases the next installation misses the requested one. With 0,
-            it leaves an unreadable version; with None, it works.
-        spoiled: The version that was installed when an installation left something unreadable.
+        install_ends: How the next installation goes wrong. None means that it works, and 0 that it
+            leaves an unreadable version. Any other number is how many releases the installed one is
+            away from the requested one.
+        spoiled: The index of the release that a broken installation has left unreadable, or None.
         program: The number of the program's process that the agent runs, or 0 if there is none.
         placing: The copy of the cluster's state that tells the node which servers hold shared data.
         saved_until_s: When the last write to disk ends; writes keep their order.

@@ -197,7 +197,7 @@ class Network:
     # --- pub/sub ----------------------------------------------------------------------------------
 
     def send_to_master(self, machine: Machine, message: broadcasts.FloorAcknowledged) -> None:
-        """Send the master a node's acknowledgement that the acting version is about to rise.
+        """Tell the master that a node knows that the acting version is about to rise.
 
         The message travels as a broadcast through the store.
         """
@@ -210,7 +210,7 @@ class Network:
         self._send(machine, arrive, arrive)
 
     def publish(self, messages: Sequence[broadcasts.Broadcast], store: SimStore) -> None:
-        """Send messages to every subscriber of a server."""
+        """Broadcast messages to the nodes that subscribe to them on the server `store`."""
         for message in messages:
             members = isinstance(message, broadcasts.MemberMessage)
             for machine in self.world.machines.values():
@@ -283,7 +283,7 @@ class Network:
 
 
 def _record_in(reply: Reply) -> ClusterRecord | None:
-    """Return the cluster record of a reply, if it has one."""
+    """Return the cluster's state that a reply of the store contains, or None if it has none."""
     if isinstance(reply, SnapshotRead):
         return reply.snapshot.record
     view = reply if isinstance(reply, View) else getattr(reply, "view", None)

@@ -1,4 +1,4 @@
-"""The events of a simulated world that its observer receives."""
+"""The events that the simulator reports to its checker of invariants."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class InputHandled:
 
 @dataclass(frozen=True, slots=True)
 class EffectEmitted:
-    """A simulation event: a node begins or stops operating, or reports an event of its own."""
+    """A simulation event: a node has switched version, stopped serving, or logged an event."""
 
     machine: Machine
     effect: Operate | Emit
@@ -37,7 +37,10 @@ class EffectEmitted:
 
 @dataclass(frozen=True, slots=True)
 class StoreServed:
-    """A simulation event: a store has executed a request; `before` is the prior cluster record."""
+    """A simulation event: a store has executed a request.
+
+    `before` is the state of the cluster before the request.
+    """
 
     store: SimStore
     request: Request

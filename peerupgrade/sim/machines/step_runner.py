@@ -77,7 +77,11 @@ class StepRunner:
             self.world.feed_result(machine, effect, TurnStepEnded(order, outcome))
 
     def _is_rejected(self, machine: Machine, work: TurnProgress) -> bool:
-        """True if this step starts an unhealthy new release beside the one that serves."""
+        """True if this upgrade step must fail, because the new release that it starts is unhealthy.
+
+        This applies only to an agent that starts the new release while the old release still
+        serves.
+        """
         if work.step is not TurnStep.RESTART or not _takes_over(machine) or work.is_undoing:
             return False
         return bool(self.world.why_unhealthy(machine))
