@@ -100,7 +100,7 @@ def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """Check that all serving nodes have a release installed while any node tries it out (S27).
+    """Check that a release is tried out only if every serving node has it installed (S27).
 
     A node tries out a release by turning its behaviour on provisionally, before the acting version
     rises.
@@ -143,8 +143,8 @@ def runs_as_member(
 def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> str | None:
     """Check that a program left running during its node's upgrade uses the acting version (S34).
 
-    `told` identifies the version that the program was last told to behave as. It must equal
-    `acting`.
+    `told` identifies the version that the program was last told to behave as, and must equal
+    `acting`. Both are pairs of the number of downgrades so far and the version.
     """
     if told == acting:
         return None
@@ -446,9 +446,9 @@ def hooks_have_run(
 ) -> str | None:
     """Check that the hooks (once-per-upgrade functions) of a version have succeeded (S17).
 
-    `job` says which versions are concerned, and whether it is about the hooks before or after the
-    rise of the acting version. `announced` has the versions for which any member has registered
-    such hooks since this upgrade began.
+    `job` says which versions are concerned, and whether to check the hooks that run before the
+    acting version rises or those that run after it has risen. `announced` has the versions for
+    which any member has registered such hooks since this upgrade began.
     """
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
@@ -533,10 +533,10 @@ def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None
 
 
 def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
-    """Check that a downgrade reinstalls no node until all behave as the older version (S33).
+    """Check that a downgrade installs the older release only after all nodes switched (S33).
 
-    `turn` is the order to install the older release on one node, and `before` is the cluster's
-    state when that order was given.
+    Every node must already behave as the older version. `turn` is the order to install the older
+    release on one node, and `before` is the cluster's state when that order was given.
     """
     if before.downgraded_from is None:
         return None
@@ -556,7 +556,7 @@ def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
 def only_healthy_upgraded(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], given: Collection[str]
 ) -> str | None:
-    """Check that a node is upgraded only while all upgraded nodes are healthy (S20).
+    """Check that another node is upgraded only while those already upgraded are healthy (S20).
 
     Args:
         rollout: The state of the cluster's upgrade just after the order `turn` was given.
@@ -633,8 +633,8 @@ def nothing_upgraded_while_frozen(
 def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
     """True if the order `turn` undoes an upgrade by reinstalling a node's previous release.
 
-    The checks for upgrades do not apply to such an order. An order that is part of a requested
-    downgrade does not count as undoing.
+    The checks for upgrades do not apply to such an order. The result is False for an order that is
+    part of a downgrade that an operator has requested.
     """
     return turn.restores and rollout.kind is not RolloutKind.DOWNGRADE
 
@@ -685,9 +685,11 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
 
 
 def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) -> str | None:
-    """Check that an operator's script takes a healthy node down only while few are down (S37).
+    """Check that an operator's script may not take too many nodes down at once (S37).
 
-    Fewer than `budget` other members may be out of service or unhealthy, for whatever reason.
+    `taken` is the member that the script has just been permitted to take down. If its program
+    works, fewer than `budget` other members may be out of service or unhealthy, for whatever
+    reason.
     """
     if not _has_working_program(taken):
         return None
@@ -700,7 +702,11 @@ def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) ->
 
 
 def returned_when_healthy(member: Member) -> str | None:
-    """Check that a node that was down counts as back only once its program is healthy (S37)."""
+    """Check that a member's program is healthy when a script reports it as up again (S37).
+
+    With that report, the script gives back its permission to take the member down, so that the next
+    node can be taken down.
+    """
     if is_healthy(member.health):
         return None
     return f"S37: the slot of {member.id} is returned while its program is not healthy"
@@ -715,7 +721,9 @@ def _has_working_program(member: Member) -> bool:
 def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str | None:
     """Check that a node confirms a version only once its program has really switched to it (S38).
 
-    This concerns switches that change something lasting, such as a database.
+    This concerns programs whose switch to a version has a lasting effect, for example on a
+    database. `switched_to` is the version of the program's last switch, or "" if that switch
+    failed.
     """
     if switched_to == str(acting):
         return None

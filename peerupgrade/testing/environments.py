@@ -217,7 +217,8 @@ class InstalledCluster:
     ) -> Any:
         """Call a method of a node's program in a child process, and return the result.
 
-        If `node` is empty, the method is one of the object that runs that process's nodes.
+        If `node` is empty, call a method of the object that manages the nodes in that process, such
+        as `start` or `stop`.
         """
         number, now_s = next(self._numbers), asyncio.get_running_loop().time()
         process.resume(now_s, "call", number, node, method, args, kwargs)

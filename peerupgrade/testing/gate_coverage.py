@@ -15,7 +15,7 @@ from peerupgrade.testing.gates import Gate, Releases, find_gates
 
 
 class GateCoverage:
-    """Records the answers of `Node.is_active` for each place that calls it, until `stop`.
+    """Records what `Node.is_active` returns at each place that calls it, until `stop` is called.
 
     Args:
         directory: The directory to which the paths are relative.

@@ -25,7 +25,7 @@ _IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
 
 
 class Problem(StrEnum):
-    """What is wrong with a gate."""
+    """The mistakes that can be found in a gate in a program's source, each with its message."""
 
     DEAD = "always true: no node can have an older version"
     FUTURE = "never true: the installed version is older"
@@ -154,7 +154,10 @@ def _constants(tree: ast.Module) -> Mapping[str, str]:
 
 
 def _collections(tree: ast.Module) -> Iterator[str]:
-    """Yield the names of the variables and attributes that are assigned a `collection(...)`."""
+    """Yield the names of the variables and attributes that hold a collection of shared data.
+
+    They are recognised by being assigned the result of a call such as `node.collection(...)`.
+    """
     for node in ast.walk(tree):
         match node:
             case (
@@ -217,10 +220,10 @@ class _Finder:
         yield from self._revision()
 
     def _revision(self) -> Iterator[Gate]:
-        """If the module is an Alembic revision for a release, yield a `Gate` for it.
+        """Yield a `Gate` for this module if it is an Alembic revision that belongs to a release.
 
-        If the revision should only add to the schema, also yield one for each of its operations
-        that would break the previous release.
+        A revision of the phase `expand` should only add to the schema. For such a revision, also
+        yield a `Gate` for each operation that would break the previous release.
         """
         release, phase = (self._texts.get(name, "") for name in ("release", "phase"))
         if "revision" not in self._texts or phase not in ("expand", "contract"):
@@ -298,7 +301,11 @@ class _Finder:
                 self._keep(node)
 
     def _imported(self, segments: Sequence[str], level: int) -> Mapping[str, str]:
-        """Return the string constants of an imported module; none if it is unknown or ambiguous."""
+        """Return the string constants of an imported module, by name.
+
+        `segments` are the parts of the module's dotted name, and `level` is the number of its
+        leading dots. The result is empty if the module is unknown, or if several modules match.
+        """
         directory = self._directory
         for _ in range(level - 1):
             directory = directory.parent

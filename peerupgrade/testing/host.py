@@ -101,10 +101,10 @@ class _Host:
         self._loop.run_forever()
 
     def _rest(self, next_at_s: float | None) -> float:
-        """Tell the test's process that this one is idle, then wait for its next order and begin it.
+        """Tell the test's process that this child process is idle, then begin its next order.
 
-        `next_at_s` is the virtual time of this process's next timer, if it has one. Return the
-        virtual time that came with the order.
+        This blocks until the order arrives. `next_at_s` is the virtual time of this process's next
+        timer, if it has one. Return the virtual time that came with the order.
         """
         self._connection.send(("rests", next_at_s, self._shared))
         now_s, shared, order, details = self._connection.recv()
@@ -144,7 +144,11 @@ class _Host:
     async def start(
         self, name: str, installed: str, disk: PersistedState | None, **settings: Any
     ) -> None:
-        """Start a node, with the saved state that it may have had in another release's process."""
+        """Start a node in this child process of a test.
+
+        `disk` is the state that the node saved when it last ran, perhaps with another release; None
+        for a new node.
+        """
         self._cluster.disks[name] = MemoryDisk(disk)
         await self._cluster.start(
             name, installed, lambda node: self._release(node, self._shared), **settings
@@ -178,7 +182,7 @@ def _portable(error: Exception) -> Exception:
 
 
 def main() -> None:
-    """Import the release under test, and run each upgrade that the test asks for in a fork."""
+    """Import the release under test, and fork a process for each test run that is requested."""
     connection = Connection(int(sys.argv[1]))
     module, _, function = sys.argv[2].partition(":")
     release = getattr(import_module(module), function)

@@ -45,11 +45,12 @@ class Cluster:
 
     Attributes:
         nodes: The running nodes, by name.
-        programs: What the release of each running node has returned, by the node's name.
+        programs: The program of each running node, by the node's name. It is the object that the
+            `release` argument of `start` has returned.
         disks: The disk of each node that has ever run, by the node's name.
         store: The store, which can be restarted, wiped and switched off.
-        patience_s: Real seconds after which a test fails that waits in virtual time for something
-            that cannot happen. None lets it wait forever.
+        patience_s: If a test waits in virtual time for something that cannot happen, it fails after
+            this many real seconds. None lets it wait forever.
     """
 
     def __init__(self, seed: int = 0, store: Server | None = None) -> None:
@@ -114,7 +115,7 @@ class Cluster:
         return await self.start(name, version, release or before, **settings)
 
     async def stop(self, name: str, *, leave: bool = False) -> None:
-        """Stop a node properly; it stays a member unless `leave` is true."""
+        """Stop a node gracefully. It stays a member of the cluster unless `leave` is true."""
         self.programs.pop(name)
         await self.nodes.pop(name).stop(leave=leave)
 
@@ -176,7 +177,7 @@ class Cluster:
     ) -> AsyncIterator[tuple[Ports, Sequence[RedisLink]]]:
         """Open the in-memory store, disk and clock of this test cluster for a node.
 
-        Use it for a node that your program creates itself, by passing the method to that node:
+        If your program creates its node itself, pass this method to that node:
         `Node(settings, connect=cluster.connect)`.
         """
         loop = asyncio.get_running_loop()

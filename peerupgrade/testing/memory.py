@@ -132,7 +132,7 @@ class MemoryCluster:
         return lambda: self._subscribers.remove(subscriber)
 
     def publish(self, messages: Sequence[Broadcast]) -> None:
-        """Send messages to the subscribers of their channel."""
+        """Broadcast messages to their subscribers; do nothing while the store is down."""
         if self.down:
             return
         for message in messages:
@@ -254,7 +254,7 @@ class MemoryStore:
         return self._cluster.execute(request)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Send the master a member's confirmation of a new version."""
+        """Tell the master that this member knows that the acting version is about to rise."""
         self._cluster.publish([message])
 
     async def history(self, count: int) -> list[dict[str, str]]:

@@ -23,7 +23,7 @@ _RUNNERS: dict[pytest.Item, Runner] = {}  # of the tests that have the fixture n
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """An empty cluster in virtual time; its nodes end with the test."""
+    """Provide an empty test cluster in virtual time, and stop its nodes when the test ends."""
     from asyncio import Runner
 
     from peerupgrade.testing.local_cluster import Cluster
@@ -39,7 +39,10 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Run `async def` tests that use the fixture; other plug-ins run all others."""
+    """Run an `async def` test in virtual time if it uses the fixture `cluster`.
+
+    Return None for any other test, which leaves it to pytest or to another plug-in.
+    """
     runner = _RUNNERS.get(pyfuncitem)
     if runner is None or not iscoroutinefunction(pyfuncitem.obj):
         return None

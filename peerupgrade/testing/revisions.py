@@ -20,7 +20,10 @@ _SQL = re.compile(
 
 
 def breaking_operations(tree: ast.Module) -> Iterator[tuple[int, str]]:
-    """Yield the line and name of each schema change in a revision that breaks older programs."""
+    """Yield the line and name of each operation that would break the previous release.
+
+    `tree` is the module of an Alembic revision. Only its function `upgrade` is searched.
+    """
     for function in tree.body:
         if isinstance(function, ast.FunctionDef) and function.name == "upgrade":
             for call in ast.walk(function):

@@ -262,7 +262,10 @@ def _shortest_error(
     error: Exception,
     seed: int,
 ) -> Exception:
-    """Shrink a failing upgrade to the fewest events; return its error, with them as a note."""
+    """Shrink a failing test upgrade to as few events as possible, and return its error.
+
+    The error gets a note that lists the remaining events.
+    """
 
     def fails(fewer: list[_Move]) -> bool:
         nonlocal error

@@ -55,7 +55,7 @@ class JumpingSelector(selectors.DefaultSelector):
 
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
-    """An event loop with virtual time: `asyncio.sleep(3600)` returns at once, an hour later.
+    """An event loop with virtual time: `asyncio.sleep(3600)` only moves its clock by an hour.
 
     Use it as `asyncio.Runner(loop_factory=VirtualTimeLoop)`.
 
@@ -84,7 +84,10 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Any = None
     ) -> asyncio.TimerHandle:
-        """Set a timer, and track it if it lasts a minute or more, for the check for stuck tests."""
+        """Set a timer, and remember it if it lasts a minute or longer.
+
+        The check for stuck tests uses these long timers to tell whether a test is only waiting.
+        """
         timer, now_s = super().call_at(when, callback, *args, context=context), self.time()
         if when >= now_s + _LONG_S:
             # A node with a long lease sets such timers for ever, which says nothing about the test.

@@ -169,7 +169,7 @@ def _admitted_member(
 
 
 def report(tx: Transaction, request: Report) -> Reply:
-    """Store the state that a member reports, and renew its lease."""
+    """Store what a member reports about itself, such as its versions, and renew its lease."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)

@@ -177,7 +177,10 @@ def _next_share(
 
 
 def audit(tx: Transaction, request: Audit) -> Reply:
-    """Scan the next documents of a collection for older formats, on behalf of the master."""
+    """Check the next batch of a collection's documents for formats that are not converted yet.
+
+    The master repeats this request until a whole scan has found no document in an older format.
+    """
     state, record = tx.state, tx.state.record
     # A newer master has taken over (R1).
     if record is None or tx.is_fenced(request.epoch, request.token):

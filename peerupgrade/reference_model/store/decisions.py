@@ -82,8 +82,8 @@ def write_command(
 def _drawn_gap(token: str) -> int:
     """Derive a small pseudo-random number from the random token that identifies a master.
 
-    It is added to the new master's sequence number, so that two servers are unlikely to give out
-    the same one. The script `claim.lua` uses the same formula.
+    The result is added to the number of the new master's term (its epoch), so that two servers are
+    unlikely to assign the same epoch. The script `claim.lua` uses the same formula.
     """
     drawn = 0
     for byte in token.encode():
@@ -117,7 +117,7 @@ def claim(tx: Transaction, request: Claim) -> Reply:
 
 
 def commit(tx: Transaction, request: Commit) -> Reply:
-    """Store the master's new state of the cluster, unless its basis has changed meanwhile.
+    """Store a decision of the master, which is a new state of the cluster.
 
     The write is refused if the cluster's state or its members have changed since the master read
     them.

@@ -113,9 +113,10 @@ def write(tx: Transaction, request: Write) -> Reply:
 
 
 def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
-    """True if a write uses a format that is too new, because the cluster may go back a version.
+    """True if a write uses a data format that the cluster forbids at present as too new.
 
-    That is so during a downgrade, and while a new release is only being tried out.
+    The formats of a newer release are forbidden during a downgrade, and while that release is only
+    being tried out.
     """
     record = tx.state.record
     return record is not None and any(
@@ -165,9 +166,10 @@ def scan(tx: Transaction, request: Scan) -> Scanned:
 def read_page(
     collection: CollectionState, cursor: str, count: int
 ) -> tuple[str, list[tuple[str, StoredDocument]]]:
-    """Return the next cursor and about `count` documents; "0" is the first and the last cursor.
+    """Return the cursor for the next page, and up to `count` documents after `cursor`.
 
-    Other cursors of this store are a dot and the last key returned.
+    The cursor "0" begins a scan, and is returned at its end. Every other cursor is a dot followed
+    by the last key that was returned.
     """
     after = cursor[1:] if cursor != "0" else None
     keys = sorted(key for key in collection.documents if after is None or key > after)

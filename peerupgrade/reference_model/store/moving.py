@@ -14,10 +14,10 @@ from peerupgrade.reference_model.store.state import DELETED, CollectionState, Tr
 
 
 def import_documents(tx: Transaction, request: Import) -> Reply:
-    """Copy documents into their new partition while the shared data is being split anew.
+    """Store documents that are being moved here, because the number of partitions is changing.
 
-    A partition is one of the parts into which that data is split across servers. It ignores a
-    copied document whose key it already has.
+    A partition is one of the parts into which the shared data is split across servers. A document
+    is ignored if this partition already has its key.
     """
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # it may have lost writes (R38)

@@ -16,9 +16,10 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def attach(tx: Transaction, request: Attach) -> Reply:
-    """Restore a store that may have lost writes from the state that a node has on disk.
+    """Use the cluster state that a node has saved to repair a store that may have lost writes.
 
-    The node is registered again, and the store waits for the other members before it is trusted.
+    The node is registered again. The store's contents are not trusted until the other members have
+    had time to send their saved states, too.
     """
     state, record, persisted = tx.state, tx.state.record, request.persisted_record
     known = state.members.get(request.member.id)
@@ -77,7 +78,11 @@ def _would_leave_members_behind(
 
 
 def _is_unformed(record: ClusterRecord, persisted: ClusterRecord) -> bool:
-    """True if a new cluster was created on the wiped store, and has no acting version yet."""
+    """True if the store holds another cluster than a node remembers, with no acting version yet.
+
+    That happens if the store was wiped and a new cluster was created on it. `record` is the store's
+    state, and `persisted` is the state that the node has saved.
+    """
     return record.generation != persisted.generation and record.acting is None
 
 
@@ -96,7 +101,11 @@ def _attach_refusal(tx: Transaction, member: Member, known: Member | None) -> Re
 
 
 def _is_excluded(member: Member, tombstone: Tombstone) -> bool:
-    """True if this is the very process that was excluded, and not a later start of the node."""
+    """True if a returning node is the same member that was excluded from the cluster.
+
+    `tombstone` is the store's entry about the exclusion. The node is that member if it has the same
+    identifying token, or if it still serves under a registration from before the exclusion.
+    """
     operates = member.operating is not None and member.incarnation <= tombstone.incarnation
     return operates or member.token == tombstone.token
 
@@ -146,8 +155,8 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
 def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) -> None:
     """Mark the store as one that may have lost writes.
 
-    It then changes no version until the members have told it what they had saved. Nothing happens
-    if this server process is marked already.
+    The store then changes no version until the members have sent their saved copies of the
+    cluster's state. Nothing happens if this server process is marked already.
     """
     if tx.state.unverified_identity != tx.identity or record.identity == tx.identity:
         tx.begin_quarantine(request.quarantine_ms)

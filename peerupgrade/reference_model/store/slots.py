@@ -1,4 +1,4 @@
-"""Slots: permissions to take a member down (R29).
+"""Requests for slots, which are permissions to take a member out of service (R29).
 
 Whoever takes a member down requests its slot first and returns it afterwards. The slot can be
 returned only after the member has really been down or restarted, and is up again. A healthy report
@@ -86,7 +86,11 @@ def _may_be_returned(
 
 
 def _down_members(tx: Transaction) -> set[str]:
-    """Return the members that are down or may be taken down at any moment."""
+    """Return the names of the members that count against the limit of nodes down at once.
+
+    These are the members that have not confirmed the acting version, for example because they are
+    stopped, and those that someone has permission to take down.
+    """
     record, members = tx.state.record, tx.state.members.values()
     assert record is not None
     return set(tx.state.slots) | {member.id for member in members if is_unconfirmed(record, member)}

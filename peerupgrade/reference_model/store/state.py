@@ -70,7 +70,7 @@ class Checkpoint(Struct, frozen=True):
 
 
 class Pass(Struct, frozen=True):
-    """Progress of a scan for documents in older formats.
+    """The progress of the master's scan of a collection for documents in older formats.
 
     The scan starts over if the acting version changes, or if the store's server process is
     replaced.
@@ -326,10 +326,11 @@ class Transaction:
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 
     def health_since_ms(self, known: Member, health: Health | None) -> int:
-        """Return the time since which a member's program has been in the state of `health`.
+        """Return since when a member's program has had the health that it now reports.
 
-        That is the present time if the state, such as healthy, differs from the stored one in
-        `known`. A change of only the accompanying text does not count.
+        `health` is the new report, and `known` is the stored member. If the state, such as healthy,
+        differs between the two, the result is the present time. A change of only the accompanying
+        text does not count.
         """
         before, now = known.health, health
         same = (before and before.state) == (now and now.state)
@@ -381,9 +382,10 @@ class Transaction:
         return age_ms if age_ms > known else known + _NUMBER_GAP
 
     def keep_scheme(self, scheme: str) -> None:
-        """Adopt a node's ordered list of versions for the cluster, if it is the longer list (R35).
+        """Replace the cluster's list of versions by a node's list, if the node's is longer (R35).
 
-        This matters only in clusters that order their versions by a list, to which releases append.
+        Some clusters order their versions by an explicit list, to which each release appends its
+        own version. In other clusters, this has no effect.
         """
         record = self.state.record
         if record is not None:
