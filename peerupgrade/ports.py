@@ -36,7 +36,10 @@ class Store(Protocol):
         ...
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Send the master a member's confirmation of a version; do not wait. It may be lost."""
+        """Tell the master that this member knows that the acting version is about to rise.
+
+        This method does not wait, and the message may be lost.
+        """
         ...
 
     async def history(self, count: int) -> list[dict[str, str]]:

@@ -34,8 +34,8 @@ _MAPPED = "::ffff:"  # prefix of an IPv4 address on an IPv6 socket
 async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str]:
     """Resolve the `host:port` entries of the setting `join` to IP addresses with their ports.
 
-    A name may have several addresses, and a name without any is logged and skipped. `timeout_s` is
-    the limit for all lookups together.
+    The setting lists other nodes to contact. A host name may have several addresses. A name that
+    cannot be resolved is logged and skipped. `timeout_s` is the limit for all lookups together.
 
     Raises:
         ConfigError: An entry does not have the form `host:port`.
@@ -178,5 +178,5 @@ def to_text(address: tuple[Any, ...]) -> str:
 
 
 def is_local(host: str) -> bool:
-    """Check whether a peer's host is this machine."""
+    """True if an IP address is a loopback address, so that the peer is on this machine."""
     return ip_address(host.removeprefix(_MAPPED)).is_loopback

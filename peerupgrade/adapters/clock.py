@@ -16,5 +16,8 @@ class BoottimeClock:
 
 
 def unix_ms() -> int:
-    """Return the Unix time in milliseconds. It can jump, so the core never decides by it."""
+    """Return the Unix time in milliseconds.
+
+    This clock can jump, so the package `core`, which makes a node's decisions, never uses it.
+    """
     return time.time_ns() // 1_000_000

@@ -96,7 +96,9 @@ class KeyringFile:
 
     @contextmanager
     def editing(self) -> Iterator[None]:
-        """Lock the keyrings in the same directory against concurrent changes.
+        """Keep other processes from editing the keyring file during a `with` block.
+
+        The lock is on the file's directory, so it also covers other keyring files there.
 
         Raises:
             ConfigError: The directory does not exist.

@@ -176,7 +176,7 @@ class ListeningSockets:
             yield
 
     async def is_served(self, address: str, within_s: float) -> bool:
-        """Return True if the program accepts an address's waiting connections within `within_s`."""
+        """True if the program accepts all connections queued at `address` within `within_s`."""
         await asyncio.sleep(_POLL_S)
         return await _are_accepted([self._sockets[address]], within_s)
 

@@ -154,9 +154,10 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
-    """Encode a member's confirmation of a new version, for publication to the master.
+    """Encode the message by which a member acknowledges that the acting version will rise.
 
-    It is the only broadcast that nodes send themselves. Lua scripts write all others.
+    The message goes to the master, and is the only broadcast that nodes send themselves. Lua
+    scripts write all others.
     """
     return msgspec.json.encode({**_flat(message), "kind": "floor_acknowledged"})
 
@@ -200,9 +201,10 @@ def _clean(text: str) -> str:
 
 @cache
 def _key_names(kind: type) -> Mapping[str, str]:
-    """Map each field of a type to the name under which its sort key is stored, or to "".
+    """Map each field of a struct type to the name of the extra entry for its sort key, or to "".
 
-    Only versions have a sort key, by which the store's scripts compare them.
+    Only fields that hold a version have a sort key: a string by which the store's Lua scripts
+    compare versions.
     """
     return {
         name: f"{name}_key" if Version in (hint, *get_args(hint)) else ""

@@ -78,8 +78,9 @@ class Frames:
     def datagram(self, packet: Packet) -> bytes | None:
         """Encode a gossip packet as a frame that fits into a UDP datagram.
 
-        News about other nodes that do not fit are dropped, the last ones first, because other
-        packets will carry them. A packet with the full table of nodes is never shortened.
+        If the packet is too large, the last of the node heartbeats that it carries are dropped,
+        because other packets will carry them. A packet with the full list of nodes is never
+        shortened.
 
         Returns:
             The frame, or None if the packet must be sent over TCP.

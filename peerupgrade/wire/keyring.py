@@ -23,10 +23,10 @@ _KEYS_MAX = 16
 
 
 class Key:
-    """One key of AES-256-GCM.
+    """One AES-256-GCM key for encrypting the gossip packets that nodes send to each other.
 
     Attributes:
-        id: A short hash that identifies the key in frames without revealing it.
+        id: A short hash that identifies the key in encrypted packets without revealing it.
         name: The id in hexadecimal.
     """
 
@@ -72,11 +72,11 @@ class Key:
         return cls(secret)
 
     def to_text(self) -> str:
-        """Return the secret in its text form, for the keyring file."""
+        """Return the secret key in base64, as it is written to the keyring file."""
         return b64encode(self._secret).decode()
 
     def seal(self, nonce: bytes, plain: bytes, header: bytes) -> bytes:
-        """Encrypt `plain`, and authenticate `header` with it."""
+        """Encrypt `plain`, and return it with a tag that also protects the unencrypted `header`."""
         return self._cipher.encrypt(nonce, plain, header)
 
     def open(self, nonce: bytes, sealed: bytes | memoryview, header: bytes) -> bytes:

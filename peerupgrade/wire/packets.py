@@ -237,8 +237,9 @@ class _RecordEncoder:
         """Encode the fields of the cluster's state that differ from their defaults.
 
         The sort keys of PEP 440 versions are left out, because receivers can compute them. A large
-        result is compressed if all nodes can read that (protocol level 3). Compression pays off
-        during an upgrade, when the state has a similar entry for each node that is down.
+        result is compressed if every node's release of peerupgrade can decompress it (version 3 of
+        the protocol). Compression pays off during an upgrade, when the state has a similar entry
+        for each node that is down.
         """
         keyless = record.scheme == PEP440.text
         texts = {

@@ -105,10 +105,11 @@ def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
 
 
 def with_known(change: RecordChange, known: ClusterRecord | None) -> Broadcast:
-    """Apply broadcast changes to the cluster state `known`; return a message with the result.
+    """Apply the changes in a broadcast to `known`, the node's copy of the cluster's state.
 
-    If the changes do not apply to `known`, as after a missed broadcast, the result is the message
-    `StoreUnverified`. It makes the node read the whole state from the store.
+    Return a message with the new state. If the changes do not apply to `known`, as after a missed
+    broadcast, return the message `StoreUnverified`, which makes the node read the whole state from
+    the store.
     """
     if known is None:
         return StoreUnverified()

@@ -28,7 +28,10 @@ _PORTS = range(10_000, 32_000)
 
 @dataclass(frozen=True)
 class Address:
-    """The socket or port of an embedded server. It is chosen once, so a restart keeps it."""
+    """The Unix socket or TCP port of a Redis server that peerupgrade starts itself.
+
+    The address is chosen once, so the server keeps it across restarts.
+    """
 
     port: int
     socket_path: Path | None
@@ -69,7 +72,9 @@ def choose_address(data_dir: Path, *, tcp: bool, port: int) -> Address:
 
 
 def free_port() -> int:
-    """Find a port of 127.0.0.1 that stays free for a server across its restarts.
+    """Find a free port of 127.0.0.1, below the range that outgoing connections use.
+
+    An outgoing connection could otherwise take the port while its server restarts.
 
     Raises:
         ConfigError: No free port was found.

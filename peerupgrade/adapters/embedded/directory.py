@@ -30,7 +30,10 @@ class DirectoryLock:
 
     @classmethod
     async def acquire(cls, directory: Path) -> Self:
-        """Lock the directory, waiting briefly for an orphaned server to finish shutting down.
+        """Lock a Redis server's data directory against use by other processes.
+
+        If the lock is held by a server whose parent process has died, wait briefly for that server
+        to shut down.
 
         Raises:
             ConfigError: The directory is in use. The message names the process.

@@ -92,7 +92,10 @@ async def keep_running(
 
 
 def is_intact(directory: Path) -> bool:
-    """Return True if the server in a directory was shut down cleanly before its current start."""
+    """True if a Redis server was shut down cleanly before its current start.
+
+    `directory` is the server's data directory.
+    """
     return (directory / _INTACT).exists()
 
 
@@ -100,8 +103,8 @@ class EmbeddedServer:
     """A Redis or Valkey server that runs as a child process; use it with `async with`.
 
     It can be started again after ``stop`` or ``kill`` and keeps its data, password and address.
-    Start it from a thread that outlives it: the kernel sends the death signal when that thread
-    ends.
+    Start the server from a thread that lives at least as long, because the kernel ends the server
+    when that thread ends.
     """
 
     def __init__(

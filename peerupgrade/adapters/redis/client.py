@@ -27,7 +27,8 @@ class Shared:
         client: The client that opened the connection.
         opened_s: When it was opened, by the clock of the event loop.
         requests: The number of requests that use it now.
-        dropped: The reason why new requests get another connection; None while it is in use.
+        dropped: The error because of which new requests get another connection; None while they
+            still get this one.
     """
 
     line: Line

@@ -27,7 +27,8 @@ _REDIRECTIONS_MAX = 5
 class Access:
     """The state that all connections to one store share: its current URL, and its Sentinels.
 
-    `read_url` reads the URL again, in case its password changes.
+    Sentinels are the Redis processes that tell which server is the primary. `read_url` is a
+    function that reads the URL again, in case its password has changed.
     """
 
     def __init__(self, url: StoreUrl, read_url: Callable[[], str] | None = None) -> None:

@@ -107,8 +107,10 @@ class RedisData:
         connect: Makes a client for the server.
         cluster: The name of the cluster.
         timeout_s: The limit for each reply.
-        replicas: How many replicas must confirm copied documents.
-        is_partition: Whether this object handles only one partition of the shared data.
+        replicas: How many replicas must confirm the documents that are moved here from another
+            server.
+        is_partition: Whether the shared data is split across servers, and this object handles only
+            one part of it.
     """
 
     def __init__(
@@ -190,8 +192,9 @@ class RedisData:
     async def _scan(self, line: Line, request: Scan) -> Scanned:
         """Read the next page of a collection's documents.
 
-        The order of a hash belongs to the server process. So a cursor names its process, and a scan
-        that meets another one, for example after a failover, starts over.
+        The order in which Redis scans a hash differs from one server process to the next. So the
+        cursor includes the id of the process, and the scan starts over if that id has changed, for
+        example after a failover.
         """
         name = self._keys_of(request.collection)[_DOCUMENTS]
         count, process = self._page_of(request), await self._process_of(line)

@@ -59,7 +59,10 @@ class Keys:
 
     @property
     def lock(self) -> str:
-        """The key of the master's lock on every lock server. Its value is the master's token."""
+        """The key of the lock that elects the master, on each server that votes in the election.
+
+        Its value is the random token that identifies the master.
+        """
         return self._named("lock")
 
     @property

@@ -198,8 +198,9 @@ class Line(asyncio.Protocol):
     def _check_deadline(self, due_s: float) -> None:
         """Abort the connection if the oldest pending command has had no reply in time.
 
-        One timer serves all commands, so it rarely has to be set. It should have fired at `due_s`.
-        A deadline that has passed is extended once, by the time that the timer was late.
+        One timer calls this method for all commands, and `due_s` is when that timer was due. A
+        deadline that has passed is extended once, by as long as the timer was late, because this
+        process may have been too busy to read the reply.
         """
         self._timer = None
         if not self._pending:

@@ -50,10 +50,10 @@ _UPTIME_ERROR_S = 1.0  # servers report their uptime in whole seconds
 
 @dataclass(frozen=True, slots=True)
 class _Voter:
-    """A connection to a server that grants the master's lock, and when it may begin to do so.
+    """A connection to a server that votes in the master's election by granting a lock.
 
-    `votes_at_s` is a time on the event loop's clock. A restarted server must wait until then,
-    because it may have forgotten a lock that it had granted.
+    `votes_at_s` is the time, on the event loop's clock, from which the server may grant the lock. A
+    restarted server must wait until then, because it may have forgotten a lock that it had granted.
     """
 
     line: Line

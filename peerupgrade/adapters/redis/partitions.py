@@ -25,9 +25,9 @@ _CLOSED_S, _CLOSED_POLL_S = 5.0, 0.005
 
 
 class PartitionedStore:
-    """A store that routes requests for shared data to the parts (partitions) it is split into.
+    """A store whose shared data is split into parts (partitions), perhaps on several servers.
 
-    It implements `ports.Store`.
+    It sends each request for shared data to the right partitions, and implements `ports.Store`.
 
     Args:
         store: The store with the cluster's own state.

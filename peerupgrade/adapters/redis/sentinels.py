@@ -130,10 +130,10 @@ class Sentinels:
                 line.lose(ConnectionResetError(text))
 
     async def _find(self, timeout_s: float) -> _Primary:
-        """Return the newest primary that the Sentinels know.
+        """Ask all Redis Sentinels for the primary server, and return the newest one that they name.
 
-        A single Sentinel may have been cut off, and still name the old primary, so a majority is
-        asked.
+        A single Sentinel may have been cut off, and still name the old primary. So this waits for
+        the answers of a majority, if that many can be reached.
         """
         url = self._url_of()
         asking = {asyncio.create_task(self._ask_at(host, timeout_s)) for host in url.hosts}

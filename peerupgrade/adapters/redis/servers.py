@@ -26,7 +26,7 @@ class Servers:
         self._is_closed = False
 
     async def client_of(self, link: RedisLink, *, timeout_s: float, binary: bool) -> StoreClient:
-        """Return the shared client for the server that currently holds the link's key.
+        """Return the pool's client for the Redis server that now holds the key `link.slot_key`.
 
         Raises:
             UnavailableError: No server can be used now.
@@ -44,7 +44,10 @@ class Servers:
         return self._clients[key]
 
     async def _find(self, link: RedisLink) -> Address | None:
-        """Find the Redis Cluster server that holds a link's key; None for other stores."""
+        """Return the address of the Redis Cluster server that holds the key `link.slot_key`.
+
+        Return None if the store is not a Redis Cluster.
+        """
         if link.url.kind != "cluster":
             return None
         for (address, *_), client in tuple(self._clients.items()):
@@ -64,7 +67,10 @@ class Servers:
 
 
 class PartitionClient(StoreClient):
-    """A client for one part of the split shared data, which borrows its server's connections."""
+    """A Redis client for one part of the shared data, which is split across servers.
+
+    It opens no connection of its own, but borrows one from the node's pool (`Servers`).
+    """
 
     def __init__(
         self, servers: Servers, link: RedisLink, *, timeout_s: float, binary: bool = False
@@ -86,7 +92,11 @@ class PartitionClient(StoreClient):
             raise
 
     async def end(self, shared: Shared, doing: str, error: BaseException | None) -> None:
-        """Give back a connection, and forget the server if the error suggests that keys moved."""
+        """Give back a connection after a request.
+
+        If `error` suggests that this part of the shared data has moved to another server, the next
+        request looks the server up again.
+        """
         if isinstance(error, CONNECTION_ERRORS) and not (
             isinstance(error, ReplyError) and not error.may_be_elsewhere
         ):

@@ -164,7 +164,8 @@ class RedisStore:
         wait_ms: The time that the replicas have to confirm.
         servers: The shared connections, if this object handles only one part of the split shared
             data. It is None for the cluster's own store.
-        converts: Whether to convert what an older release has stored.
+        converts: Whether to convert a cluster state that an older release of peerupgrade has stored
+            to today's format.
 
     Attributes:
         client: The connection for broadcasts, and for requests about the cluster that do not wait
@@ -256,7 +257,10 @@ class RedisStore:
         return self._read(*answer)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Send the master a member's confirmation of a version; do not wait. It may be lost."""
+        """Tell the master that this member knows that the acting version is about to rise.
+
+        This method does not wait, and the message may be lost.
+        """
         self.client.post(b"PUBLISH", self._members_channel, broadcast_to_text(message))
 
     async def history(self, count: int) -> list[dict[str, str]]:

@@ -93,7 +93,10 @@ class StoreUrl:
         return self.redacted
 
     def at(self, address: Address | None) -> StoreUrl:
-        """For a Redis Cluster, return the URL with only one server's address, for messages."""
+        """Return this URL with `address` as its only host, to name one server in a message.
+
+        The URL is returned unchanged if it is not that of a Redis Cluster, or if `address` is None.
+        """
         return (
             self if self.kind != "cluster" or address is None else replace(self, hosts=(address,))
         )
