@@ -192,9 +192,9 @@ class FrameFault(Described):
 
 
 class FrameError(PeerUpgradeError):
-    """When: bytes from the network are refused. State after: unchanged.
+    """When: a node refuses a packet from the network. State after: unchanged.
 
-    What to do: count it by its `fault`; do not answer the sender.
+    What to do: count the packet under the reason in `fault`; do not answer the sender.
     """
 
     def __init__(self, fault: FrameFault, message: str) -> None:

@@ -50,10 +50,10 @@ _Labels: TypeAlias = Annotated[Mapping[_Shown, _Shown], Meta(max_length=32, titl
 
 
 class _NoChanges(tuple[str, ...]):
-    """The type of the empty default of the setting `changes`, to tell it from an empty list.
+    """The type of the default of `changes`, to tell that default from an explicit empty list.
 
-    That setting lists named changes that are used in place of version numbers. A new project gives
-    an empty list, which is not the same as not using the setting.
+    The setting `changes` lists named changes that are used in place of version numbers. A new
+    project gives an empty list, which is not the same as not using the setting.
     """
 
     __slots__ = ()
@@ -391,7 +391,7 @@ class Settings:
 
     @property
     def shown_labels(self) -> dict[str, str]:
-        """The labels that other nodes see, including a label `build` if that setting is given."""
+        """The labels that other nodes see: `labels`, plus the setting `build` if it is given."""
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
 
     def _missing(self) -> Iterator[ConfigError]:
@@ -444,8 +444,8 @@ class Settings:
     def _make_ephemeral(self) -> None:
         """Apply the defaults for a node in a short-lived container.
 
-        The setting `on_stop=stay` is refused. It keeps a stopped node a member, but such a node
-        never starts again under the same name.
+        The setting `on_stop=stay` is refused. It would keep the node a member after its stop,
+        although a node in such a container never starts again under the same name.
         """
         if self.on_stop == "stay":
             raise ConfigError(
@@ -484,9 +484,9 @@ class Settings:
 class WorkerSettings(Settings):
     """The settings of a node in a worker process of a web server, such as gunicorn.
 
-    The server soon replaces a worker that has ended. So such a node stays a member for a while
-    after its stop, so that the acting version does not rise before its replacement has joined
-    (R52).
+    The server soon replaces a worker that has ended. The worker's node therefore stays a member for
+    a while after its stop, so that the acting version does not rise before the new worker has
+    joined (R52).
     """
 
     __slots__ = ()

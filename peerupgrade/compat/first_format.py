@@ -74,7 +74,7 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
 
 
 def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
-    """Add the list of once-per-upgrade functions that are due to a cluster state of 0.1.0.
+    """Add the list of due once-per-upgrade functions to a cluster state from peerupgrade 0.1.0.
 
     peerupgrade 0.1.0 did not store the list, so it is collected from what the members have
     registered for the upgrade in progress.
@@ -100,9 +100,9 @@ def convert_state(fields: Fields) -> dict[str, Any]:
 def own_store(directory: Path) -> Path | None:
     """Return the data directory of the private server that a node of 0.1.0 had, or None.
 
-    In that release, every node without a store ran a server of its own. The node keeps this server.
-    The server's directory is renamed at the first start, to mark it as still in use. `directory` is
-    the node's state directory.
+    In peerupgrade 0.1.0, every node without a configured store ran a Redis server of its own. Such
+    a node keeps using that server. The server's directory is renamed at the first start, to mark it
+    as still in use. `directory` is the node's state directory.
     """
     old, kept = directory / _OWN_STORE, directory / _KEPT_STORE
     is_first_start = (directory / STATE_FILE).exists() and not (directory / "state").exists()
@@ -137,7 +137,10 @@ def _renamed(fields: Fields, names: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _without_keys(fields: Fields) -> dict[str, Any]:
-    """Drop the stored sort keys of versions, because they are computed again."""
+    """Return the stored fields without those whose names end in `_key`.
+
+    Those hold the strings by which versions are sorted, which are computed again.
+    """
     return {name: value for name, value in fields.items() if not name.endswith("_key")}
 
 

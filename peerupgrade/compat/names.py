@@ -20,7 +20,7 @@ def deprecation(old: str, new: str) -> str:
 
 
 def warn(old: str, new: str, *, stacklevel: int = 3) -> None:
-    """Warn a program that uses an old name; Python shows it once for each place."""
+    """Issue a `DeprecationWarning` that the name `old` has been replaced by `new`."""
     warnings.warn(deprecation(old, new), DeprecationWarning, stacklevel=stacklevel)
 
 

@@ -17,7 +17,10 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 def old_arguments(**names: str) -> Callable[[_Function], _Function]:
-    """Decorator: also accept keyword arguments under their old names: `old="new"`."""
+    """Decorator: also accept keyword arguments under their old names, with a warning.
+
+    For example, `old_arguments(old="new")` passes the argument `old` on as `new`.
+    """
 
     def accept(function: _Function) -> _Function:
         @functools.wraps(function)
@@ -135,12 +138,15 @@ class _OldMethods:
 if TYPE_CHECKING:
 
     class OldNode:
-        """Editors and type checkers see none of the old methods, so that no new code calls them."""
+        """The base class of `Node` as editors and type checkers see it, without deprecated methods.
+
+        Hiding those methods keeps new code from calling them.
+        """
 
 else:
 
     class OldNode(_OldMethods):
-        """The base class that gives `Node` its old methods."""
+        """The base class that gives `Node` its deprecated methods at run time."""
 
 
 class _SavesProgress(Protocol):

@@ -92,12 +92,12 @@ class Access:
         current_writer: Returns the identity that the node's writes must carry, and the version that
             the node behaves as; None if it may not write. It fails before the node was started.
         latency: Records the latency of the requests.
-        parse: Parses a version by the scheme of the cluster.
+        parse: Parses a version by the cluster's rules for versions, such as PEP 440.
         keeps_types: Tells whether all members can read values that are stored with their types,
             such as dates.
-        catch_up: Waits briefly until the node can write again, and returns whether another attempt
-            makes sense. It gets the identity that the refused write carried (None if nothing was
-            sent), and the store's reason.
+        catch_up: Is called after a write was refused. It waits briefly until the node can write
+            again, and returns whether another attempt makes sense. Its arguments are the node's
+            identity in the refused write (None if nothing was sent), and the store's reason.
         obstacle: Returns why the node may not write now, or "" if that is unknown.
     """
 
@@ -350,7 +350,10 @@ class Collection:
             )
 
     def _warn_of_loss(self, change: _Change, put: Put) -> None:
-        """Warn, once for each cause, if a written value will be read back differently."""
+        """Log a warning if a written value will differ when it is read back.
+
+        Each kind of difference is logged only once.
+        """
         what = self.formats.find_change(change.value, put.payload, change.format, put.format)
         if what and what not in self._warned:
             self._warned.add(what)
@@ -361,7 +364,7 @@ class Collection:
     def announce_types(self) -> None:
         """Log that values such as dates are now read back with their types, not as strings.
 
-        A collection that has asked for plain values logs nothing.
+        Nothing is logged if the program has chosen to store this collection's values without types.
         """
         if not self.formats.is_plain:
             self._warn_of_types(

@@ -48,8 +48,8 @@ class Formats:
     """The registered data formats of one collection, and the conversions between them.
 
     Attributes:
-        is_plain: Whether values are written and read without types such as dates, even if all
-            members could read them.
+        is_plain: Whether values such as dates always lose their types and are read back as strings,
+            even if all members could read them with their types.
     """
 
     def __init__(
@@ -182,7 +182,11 @@ class Formats:
         return all(fmt.downgrade is not None for fmt in between)
 
     def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
-        """Downgrade a converted document; return why it differs from the original, or else ""."""
+        """Check that converting a document back to its older format restores the original.
+
+        `older` is the original document, and `newer` is the result of its conversion. Return "" if
+        the original is restored, and otherwise a description of the problem.
+        """
         try:
             value = self._decode(newer, self._index(newer.format))
             payload = self.encode(value, newer.format, older.format)
@@ -281,7 +285,10 @@ class Formats:
 
 
 def _another(value: Any) -> Any:
-    """Return a value that differs from the given one, of the same type where that is easy."""
+    """Return a value that differs from the given one, and if possible has the same type.
+
+    The type is kept for booleans, numbers, strings and lists. Anything else becomes a string.
+    """
     match value:
         case bool():
             return not value

@@ -13,7 +13,10 @@ _SAMPLES_MIN = 20
 
 @dataclass(slots=True)
 class LatencyMeter:
-    """Tracks the latency of recent data requests, and its baseline when no data is converted."""
+    """Measures the latency of recent requests for shared data, and remembers its normal level.
+
+    The normal level (the baseline) is measured while no data is being converted in the background.
+    """
 
     _recent: deque[float] = field(default_factory=lambda: deque(maxlen=_SAMPLES))
     _baseline_s: float = 0.0

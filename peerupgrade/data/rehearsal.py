@@ -32,7 +32,7 @@ async def rehearse(
     parts: Mapping[str, CollectionView],
     sample: int,
 ) -> Rehearsal:
-    """Convert up to `sample` documents of a collection for `version`, without writing them.
+    """Try converting up to `sample` documents to the format of `version`, without writing them.
 
     Return the numbers of successes and failures, with sizes and timings. `parts` has the document
     counts of each part into which the collection is split across servers; there may be only one.

@@ -73,7 +73,10 @@ def decode(payload: bytes) -> Any:
 
 
 def plain(value: Any) -> Any:
-    """Return a value as it is read back if types are not stored: a date becomes a string."""
+    """Return a value as it would be read back if it were stored without its type.
+
+    A date becomes a string, for example.
+    """
     try:
         return decode(encode(value, keeps_types=False))
     except OverflowError:  # an integer of more than 64 bits, which was stored with its type

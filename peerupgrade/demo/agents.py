@@ -48,7 +48,7 @@ class DemoNode:
 
     Attributes:
         agent: The process of the agent.
-        member: The latest state of the agent, as the cluster reports it.
+        member: The agent's entry in the cluster's list of members, as it was last read.
         is_ready: Whether the service accepted requests in the latest probe.
         is_killed: Whether the agent was killed on purpose.
         requests: The number of requests that the node has received.

@@ -47,9 +47,9 @@ class DemoReport(Struct, frozen=True):
     """The JSON output of `peerupgrade demo --json`.
 
     Attributes:
-        ok: Whether everything was right; otherwise `problems` says what was wrong.
+        ok: Whether all checks of the demo have passed; otherwise `problems` says what was wrong.
         before, after: The old and the new acting version, called `from` and `to` in JSON.
-        operating: The version at which each node operates.
+        operating: The version that each node behaves as.
         killed_master: The node whose agent was killed while the master ran there; null if none was.
         new_master: The member that became master after that.
         pids: The process ids of the demo.

@@ -44,7 +44,10 @@ class DemoOptions:
 
 
 async def run_demo(options: DemoOptions) -> int:
-    """Upgrade a small cluster on this machine; the exit code is 0 only if everything was right."""
+    """Run the demo, which upgrades a small cluster on this machine, and return the exit code.
+
+    The code is 0 only if all checks of the demo have passed.
+    """
     async with AsyncExitStack() as stack:  # interruptions only cancel `work`, never the cleanup
         demo = _Demo(options)
         work = asyncio.create_task(demo.run(stack))
@@ -130,7 +133,11 @@ class _Demo:
         )
 
     async def _replace_all(self) -> None:
-        """Replace the software as a script would; the cluster notices it by itself."""
+        """Install the new release on one demo node after the other, as a deployment script would.
+
+        No rollout is started. The acting version rises by itself once the last node has the
+        release.
+        """
         for node in self._cluster.nodes:
             await self._cluster.until(  # SIGHUP would end an agent that has only just been started
                 lambda node=node: node.is_ready and not node.is_killed,  # type: ignore[misc]
@@ -148,7 +155,10 @@ class _Demo:
             node.undrain()
 
     async def _kill_master(self) -> None:
-        """Kill the master once the upgrade has begun; start it again when another one is master."""
+        """Kill the agent of the demo node where the master runs, once the upgrade has begun.
+
+        The agent is started again after another node has become master.
+        """
         cluster, say = self._cluster, self._screen.say
         async for event in cluster.client().events():
             if event.event == "upgrade began":

@@ -34,7 +34,10 @@ def member_name(node: str) -> str:
 
 
 def member_names(node: str) -> tuple[str, str]:
-    """Return the two cluster members of a demo node: its agent, and its service's own node."""
+    """Return the names of the two cluster members that make up one demo node.
+
+    The first is the agent, and the second is the node that is embedded in the web service.
+    """
     return node, member_name(node)
 
 

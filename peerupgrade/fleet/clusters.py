@@ -23,14 +23,16 @@ _T = TypeVar("_T")
 
 
 class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One cluster of a fleet, as a `[[clusters]]` table of the fleet file describes it.
+    """One of several clusters to upgrade in order (a fleet), as the fleet's TOML file lists it.
 
     Attributes:
         name: The name shown in messages.
         servers: The URLs of some of its nodes. The first that answers is asked.
-        token_file: A file with the token. The default is `PEERUPGRADE_TOKEN` in the environment.
-        certificate: A file with the certificate of its nodes, if no authority has signed it.
-        strategy: The options of its rollout, which override those of the command.
+        token_file: A file with the token for the nodes' HTTP API. The default is the environment
+            variable `PEERUPGRADE_TOKEN`.
+        certificate: A file with the TLS certificate of its nodes, if no authority has signed that
+            certificate.
+        strategy: Options for this cluster's upgrade, which override those on the command line.
     """
 
     name: Annotated[str, Meta(min_length=1)]
@@ -108,7 +110,7 @@ class ClusterState(Struct, frozen=True):
         members: How many members have each version installed.
         note: What the cluster is waiting for, or why it does not answer.
         ended_at_ms: When its last upgrade was completed.
-        now_ms: The current time on the same clock.
+        now_ms: The current time, on the same clock as `ended_at_ms`.
     """
 
     name: str

@@ -94,7 +94,10 @@ async def _begin(cluster: FleetCluster, order: Order) -> str:
 
 
 async def _until_complete(cluster: FleetCluster, rollout_id: str, report: Report) -> None:
-    """Wait until the cluster acts at the version of a rollout."""
+    """Wait until a cluster's upgrade has ended, and fail unless it was successful.
+
+    `rollout_id` identifies the upgrade that must have succeeded.
+    """
     watch = _Watch(report)
     state = await watch.poll(cluster)
     while state.state != "ready":
@@ -106,7 +109,10 @@ async def _until_complete(cluster: FleetCluster, rollout_id: str, report: Report
 
 
 async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
-    """Wait until an upgraded cluster has run its version for `soak_s`; fail if it gets stuck."""
+    """Wait until `soak_s` seconds have passed since a cluster completed its upgrade.
+
+    Fail if the cluster needs an operator meanwhile.
+    """
     watch = _Watch(report)
     while True:
         state = await watch.poll(cluster)

@@ -68,7 +68,10 @@ def html_page(topic: str, directory: str = "") -> str:
 
 
 def make_document(title: str, body: str, directory: str, *, menu: str = "") -> str:
-    """Wrap HTML in a page with the guide's style. `directory` is the guide's relative address."""
+    """Wrap HTML in a complete page with the guide's style.
+
+    `directory` is the URL prefix of the guide's pages, relative to this page.
+    """
     return _DOCUMENT.format(
         title=escape(title),
         style=_STYLE,
@@ -109,7 +112,7 @@ def _highlighted(code: str, language: str, _options: str) -> str:
 
 
 def _label_cells(tokens: list[Token]) -> None:
-    """Give each cell the heading of its column, which narrow screens show beside it."""
+    """Label each table cell with the heading of its column, for display on narrow screens."""
     heads: list[str] = []
     for token, content in pairwise(tokens):
         if token.type == "thead_open":

@@ -43,7 +43,7 @@ _DISK = "/var/tmp"  # noqa: S108 - unlike /tmp, it is kept on a disk by conventi
 
 
 def parent_directory(*, on_disk: bool) -> str | None:
-    """Return where to keep the state of a test; None stands for the default temporary directory.
+    """Return the directory for the files of a load test, or None for the default temporary one.
 
     Only small clusters belong on a disk. Hundreds of nodes that share one disk wait for each
     other's writes, which the nodes of a real cluster never do.
@@ -93,7 +93,8 @@ class StorePlace:
     def new_cluster(self) -> str:
         """Return a new, unique cluster name for the load test.
 
-        All such names hash to one slot, so their keys are on one server of a Redis Cluster.
+        All these names have the same Redis Cluster hash slot, so all keys of the test are on one
+        server.
         """
         slot = slot_of(self.mark)
         names = (f"{self.mark}-{number:x}" for number in count(randbits(32)))
@@ -229,8 +230,8 @@ class Crowd:
     async def install(self, names: Sequence[str], version: str, quiet_s: float = 0.0) -> float:
         """Install a version on the named nodes, a group at a time.
 
-        Return the monotonic time at which the last group got it. Each worker process waits
-        `quiet_s` before it answers, so as not to disturb the measurement.
+        Return the monotonic time at which the last group got the version. Each worker process waits
+        `quiet_s` seconds before it answers, so as not to disturb the switch that is being measured.
         """
         async with self.limit(f"were admitted with {version}"):
             moments = [
@@ -301,7 +302,7 @@ async def gathered(
     whole: bool = False,
     module: str = "peerupgrade.loadtest.worker",
 ) -> AsyncIterator[Crowd]:
-    """Start the worker processes of a load test, and yield them without any nodes yet.
+    """Start the worker processes of a load test, and yield them before they run any nodes.
 
     Args:
         place: The store and the directory of the test.

@@ -15,7 +15,8 @@ class RaiseStage(NamedTuple):
     The stage ends when the slowest node has recorded the event whose name is `mark`.
 
     Attributes:
-        by_nodes: Whether every node works in this stage, or only the store and the master.
+        by_nodes: True if every node has work to do in this stage; False if only the store and the
+            master have.
         after_switch: Whether the stage begins when all nodes already use the new version.
     """
 
@@ -52,9 +53,11 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
 
     Returns:
         Durations in seconds, by name. `raise` is the time from the last node's report of its
-        upgrade to the last callback, and `confirmed` that to the last confirmation. `broadcast` is
-        the time from the master's commit to the last callback. Each `stage_...` is the additional
-        time of one stage. `cpu` and `store_cpu` are the CPU time of all nodes and of the store.
+        upgrade until all nodes have run their callbacks for the new version. `confirmed` has the
+        same start, and ends when all nodes have confirmed their switch. `broadcast` is the part of
+        `raise` after the master has asked the store to raise the acting version. Each `stage_...`
+        is the time that one stage adds. `cpu` and `store_cpu` are the CPU time of all nodes and of
+        the store.
     """
     *others, last = crowd.names
     await crowd.install(others, version)
@@ -105,7 +108,10 @@ def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
 
 
 async def start_bare(crowd: Crowd) -> None:
-    """Start one minimal comparison node (a "bare" node) per real node, in the same processes."""
+    """Start one minimal comparison node for each real node, in the same worker processes.
+
+    These "bare" nodes switch versions without any safety checks, so their time is a lower bound.
+    """
     cluster, nodes = crowd.place.new_cluster(), len(crowd.names)
     await asyncio.gather(
         *(

@@ -68,14 +68,15 @@ class LoadTestResult:
 async def run_load_test(
     store: str, nodes: int, versions: int, processes: int, progress: Progress
 ) -> LoadTestResult:
-    """Measure how fast real nodes switch versions on a store, and leave no key in it.
+    """Measure how fast real nodes switch versions, then delete the test's keys from the store.
 
     Args:
         store: The URL of the store, or "" for a new server on this machine.
         nodes: The number of nodes.
         versions: The number of versions that the nodes switch to.
         processes: The number of processes that share the nodes.
-        progress: Is called regularly with the current activity and the completed share.
+        progress: Is called regularly with the current activity and the fraction of the test that is
+            done.
 
     Raises:
         UnavailableError, ConfigError: The store cannot be used.

@@ -54,7 +54,10 @@ class _BareNode(Line):
             super().received(reply)
 
     def _follow(self, message: bytes) -> None:
-        """Answer a broadcast of the coordinator, after saving it to disk if it is the switch."""
+        """Acknowledge a broadcast from the process that leads the comparison nodes' switch.
+
+        If the broadcast is the order to switch, first write it to a file and record the time.
+        """
         if message == _SWITCH:
             os.pwrite(self.file, message, 0)
             self.switched_s = time.monotonic()

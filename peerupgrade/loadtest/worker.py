@@ -154,7 +154,7 @@ class NotedDisk:
         self.load = disk.load
 
     def save(self, state: PersistedState) -> None:
-        """Save the node's state, and record the time for the acting version in it."""
+        """Save the node's state, and record when its acting version was first saved."""
         self._disk.save(state)
         if state.record is not None:
             self._notes.mark(state.record.acting, "persisted")
@@ -364,7 +364,10 @@ def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:
 
 
 def run_nodes(make: type[NodeWorker]) -> None:
-    """Be a load test's worker process, with as many connections as the system allows."""
+    """Run as a worker process of a load test, after raising the limit of open files.
+
+    `make` is the class whose methods the parent process calls.
+    """
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     logging.getLogger("peerupgrade").setLevel(logging.ERROR)  # a thousand nodes log the same

@@ -63,7 +63,10 @@ def check_sizes(*paths: str) -> None:
 
 
 def file_end(file: IO[bytes], bytes_max: int) -> bytes:
-    """Return the end of an open file, without moving the position that its writer may share."""
+    """Return up to the last `bytes_max` bytes of an open file.
+
+    The file position is not changed, because a process that writes to the file may share it.
+    """
     size_bytes = os.fstat(file.fileno()).st_size
     return os.pread(file.fileno(), min(size_bytes, bytes_max), max(0, size_bytes - bytes_max))
 
@@ -87,7 +90,10 @@ async def joined(parts: AsyncIterable[bytes], bytes_max: int) -> bytes:
 
 
 async def lines(parts: AsyncIterable[bytes], line_bytes_max: int) -> AsyncIterator[bytes]:
-    """Yield the complete lines of a stream, or raise `TooLargeError` for a line without end."""
+    """Yield the complete lines of a stream, without their line ends.
+
+    Raise `TooLargeError` if an unfinished line grows beyond `line_bytes_max`.
+    """
     line = bytearray()
     async for part in parts:
         *ends, rest = part.split(b"\n")

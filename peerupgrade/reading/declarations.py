@@ -41,12 +41,14 @@ def about(  # noqa: PLR0913 - each is one optional property of a declaration
     Args:
         group: The heading under which the setting is listed.
         description: A noun phrase that describes the setting.
-        default: What an empty default means.
-        empty: What an empty value means. If no meaning is given here, an empty value counts as not
-            given.
+        default: The text that the reference of settings shows as the default, such as "the address
+            of gossip". Give it if the real default is only determined at run time.
+        empty: The meaning of an empty value, which is appended to the description. Without this
+            text, an empty value is treated as if the setting were not given.
         instead_of: The name of the setting to which this one is an alternative.
-        secret: Whether to offer no command-line option, which every user of the machine could see.
-        deprecated: What to give instead, if the setting is deprecated.
+        secret: Whether the value is a secret. The setting then has no command-line option, because
+            every user of the machine can see command lines.
+        deprecated: If the setting is deprecated, the advice on what to use instead.
         level: The first version of peerupgrade's own protocol in which nodes respect the setting;
             see `core/model/levels.py`.
     """
@@ -71,11 +73,12 @@ class Declaration:
     """Everything that is declared about one setting, such as its type, default and description.
 
     Attributes:
-        kind: The type with its bounds, for msgspec.
-        plain: The type without bounds.
+        kind: The declared type including its constraints, such as a minimum, which msgspec checks.
+        plain: The same type without those constraints.
         default: The default value; None if the setting is required.
         default_text: The default in words; "" if there is none.
-        empty: What an empty value means. If this is "", an empty value counts as not given.
+        empty: The meaning of an empty value, in words. If this is "", an empty value is treated as
+            if the setting were not given.
         hidden: Whether the value may contain a secret, and is therefore never shown.
         is_path: Whether the value is a path, or contains paths.
     """
@@ -110,7 +113,10 @@ class Declaration:
         return bool(self.empty) or value not in ("", (), [], {})
 
     def deprecation(self, where: str) -> str:
-        """Return the warning for a deprecated setting. `where` gives its name and its source."""
+        """Return the warning that this setting is deprecated.
+
+        `where` is the subject of the warning: the setting's name, and where it was given.
+        """
         return f"{where} is deprecated: {self.deprecated}"
 
 

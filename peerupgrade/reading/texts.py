@@ -150,8 +150,9 @@ def read_value(path: str | Path, what: str) -> str:
 def variable(name: str) -> str:
     """Return an environment variable without surrounding spaces and quotes, or "" if it is unset.
 
-    What looks like a comment is part of the value, with a warning: a token may contain " #", but
-    the env files of containers and units also pass real comments on.
+    Text that looks like a comment stays in the value, because a token may contain " #". But it
+    causes a warning, because the env files of containers and systemd units do not remove real
+    comments.
     """
     text = os.environ.get(name, "")
     comment = _COMMENT_OF_COMMAND if name.endswith(_COMMANDS) else _COMMENT
@@ -261,7 +262,7 @@ def option_items(word: str) -> list[str]:
 
 
 def readings(where: str, words: Iterable[str]) -> Iterator[str]:
-    """Yield a warning for each word that could be one KEY=VALUE pair or several.
+    """Yield a warning for each word that could be read as one KEY=VALUE pair or as several.
 
     The warning says how the word was read. It names only keys, because values may be secret.
     """
