@@ -139,10 +139,11 @@ def _read_agent(
 
 
 async def _read_at_start(read: ReadInstalled, directory: Path, lowest: str) -> tuple[str, str]:
-    """Read the installed and the lowest supported version when the agent starts.
+    """Read this node's installed version, and the oldest version it supports, at the start.
 
     If an interrupted installation has left them unreadable, the agent must start all the same,
-    because only it can reinstall the earlier version. It then reports that earlier version.
+    because nothing else can reinstall the earlier version. That earlier version is then returned as
+    the installed one.
 
     Args:
         read: The function that reads both versions.
@@ -178,7 +179,7 @@ class Agent:
         settings: The settings that every node has.
         own: The settings that only agents have.
         read_versions: Reads the installed and the lowest supported version; called on every SIGHUP.
-        turn_steps: The steps of a node's upgrade, by name.
+        turn_steps: The steps of a node's upgrade, such as drain and install, by name.
         handover: The state passed on by the agent that ran in this process before, if any.
         manager: The service manager (systemd) that has started this process.
         reload: Reads the settings again on SIGHUP.
@@ -319,7 +320,7 @@ class Agent:
             await self._node.stop()
 
     def _report_to_service_manager(self, stack: AsyncExitStack) -> None:
-        """Tell systemd that the agent is ready, and keep its status line and watchdog current.
+        """Tell systemd that the agent is ready, then keep sending it the status and watchdog pings.
 
         "Ready" means that the agent answers commands. Its node may be admitted only later.
         """
@@ -342,7 +343,8 @@ class Agent:
     async def _with_installed(self) -> Settings:
         """Return a copy of the settings with the installed version filled in.
 
-        Upgrade steps that an earlier agent left running are ended before the version is read.
+        Before the version is read, any upgrade commands that an earlier agent left running are
+        ended.
         """
         directory = state_directory(self.settings)
         if not self.settings.ephemeral:
@@ -401,7 +403,7 @@ class Agent:
         """Raise `ConfigError` unless the program runs the installed version.
 
         Otherwise the acting version could rise to a release that was installed but never started
-        (R33).
+        (rule R33).
         """
         installed, running = self._node.status().installed, await read_running()
         if self._node.scheme.parse(running) != installed:
@@ -462,7 +464,10 @@ class Agent:
         os._exit(ExitCode.INTERRUPTED)
 
     def _hang_up(self) -> None:
-        """Read the installed version again, or stop if the terminal of this process was closed."""
+        """Handle SIGHUP by reading the installed version and the settings again.
+
+        If the signal came because the terminal of this process was closed, stop the agent instead.
+        """
         if signals.has_lost_terminal():
             self._stop(signal.SIGHUP)
         else:
@@ -542,7 +547,8 @@ def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnS
 
     `before_command` and `migration_command` run once for the cluster, before and after the rise.
     `lowest_supported_command` prints the oldest version that a release supports. It is added to the
-    prepare step of an upgrade, which then fails for a release that could not join.
+    prepare step of an upgrade, so that this step fails for a release that could not join the
+    cluster.
     """
     for phase in HookPhase:
         if command := getattr(own, phase.command):

@@ -74,10 +74,10 @@ class AgentNode(Node):
         self._internals.role.takes_over = True
 
     def remember_switches(self) -> None:
-        """Declare that switching the program to a new acting version has a lasting effect.
+        """Declare that a switch to a new acting version runs a command with a lasting effect.
 
-        The node then repeats a failed or interrupted switch until it succeeds, even after a restart
-        of the agent.
+        Such a command may, for example, change a database. The node then repeats a failed or
+        interrupted switch until it succeeds, even after a restart of the agent.
         """
         self._internals.role.has_lasting_switches = True
 
@@ -144,7 +144,7 @@ class AgentNode(Node):
             self._read = labels
 
     async def _keep_labels_current(self) -> None:
-        """Refresh the node's labels regularly, because upgrade plans and commands use them."""
+        """Regularly refresh the node's labels: key-value pairs by which upgrades select nodes."""
         while True:
             with suppress(ConfigError):  # the prepare step of the next rollout reports it
                 await self.update_labels()
@@ -171,10 +171,11 @@ class AgentNode(Node):
 
     @property
     def is_drained(self) -> bool:
-        """True while an upgrade takes the node out of service, from the drain step on.
+        """True while an upgrade is taking this node out of service, so that it must get no work.
 
-        While the drain step reports that it is waiting, for example for Kubernetes to allow an
-        eviction, the node still serves and the result is False.
+        That begins with the upgrade's drain step. But while this step reports that it is waiting,
+        for example for Kubernetes to allow an eviction, the node still serves and the result is
+        False.
         """
         progress = self._internals.membership.persisted_state.turn_progress
         if progress is None or progress.state is not TurnState.RUNNING:

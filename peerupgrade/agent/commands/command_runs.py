@@ -208,10 +208,10 @@ class StepPrograms:
 
     @contextmanager
     def _recorded(self, where: str, name: str) -> Iterator[Callable[[str], object]]:
-        """Keep a file for a running step, so that the next agent can end it after a crash.
+        """Note a running upgrade command in a file, so that it can be ended after an agent's crash.
 
         Yields:
-            A function that writes a session id to the file. The next agent then ends only the
+            A function that writes a Unix session id to the file. The next agent then ends only the
             processes of that session.
         """
         if self._directory is None:
@@ -248,7 +248,10 @@ class StepPrograms:
             await asyncio.sleep(_IDLE_POLL_S)
 
     async def _end_earlier(self) -> None:
-        """End leftover processes of earlier upgrade steps, which could disturb the next (R34)."""
+        """End leftover processes of earlier upgrade steps, which could disturb the next step.
+
+        Rule R34 requires this.
+        """
         for marker in () if self._directory is None else tuple(self._directory.iterdir()):
             if marker.name not in self._running:
                 session = bounded.file_text(marker)

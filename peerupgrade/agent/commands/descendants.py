@@ -73,7 +73,7 @@ class Descendants:
         return join
 
     async def alive(self, session: int | None = None) -> list[psutil.Process]:
-        """Return the running processes, optionally only those of one session."""
+        """Return the program's running processes, optionally only those of one Unix session."""
         processes = await asyncio.to_thread(self._alive)
         return [process for process in processes if session in (None, _session(process))]
 
@@ -135,7 +135,8 @@ class Descendants:
         """Wait until the program and all its descendants have ended.
 
         Args:
-            session: If given, only the processes of this session count. Daemons have their own.
+            session: If given, only the processes of this Unix session count. That leaves out
+                daemons, which start a session of their own.
             send: Is called with each remaining process at every poll, to send it a signal.
         """
         pause_s, longest_s = _POLL_S
@@ -146,7 +147,7 @@ class Descendants:
             pause_s = min(longest_s, pause_s * 2)
 
     def close(self) -> None:
-        """Remove the Linux cgroup that held the program's processes, unless one is left in it."""
+        """Remove the Linux cgroup that held the program's processes, unless a process remains."""
         if self._cgroup is not None:
             with suppress(OSError):
                 self._cgroup.rmdir()

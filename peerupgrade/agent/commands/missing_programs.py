@@ -56,10 +56,11 @@ class Lack(NamedTuple):
 
 
 def brought_by(steps: Container[str]) -> frozenset[str]:
-    """Return the names of the settings whose commands may use programs not yet installed.
+    """Return the names of the command settings whose programs an upgrade may still install.
 
-    The prepare or install step of an upgrade may install programs for the commands that run after
-    it. The result is empty if `steps` has neither of these steps.
+    `steps` has the names of the configured upgrade steps. The prepare or install step may install
+    programs for later commands, so it is no error if those programs are missing now. The result is
+    empty if neither of the two steps is configured.
     """
     if "prepare" in steps:
         return _AFTER_PREPARE

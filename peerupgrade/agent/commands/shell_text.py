@@ -93,7 +93,7 @@ def _script_of(argv: Sequence[str]) -> str:
 
 
 def _commands_in(script: str) -> list[Call]:
-    """Split a script into its simple commands, as far as its quotes can be followed."""
+    """Split a shell script into its simple commands, stopping at any unbalanced quote."""
     text = _COMMENT.sub("", script).replace("\\\n", " ")
     words = shlex.shlex(text, posix=True, punctuation_chars=_SEPARATORS)
     words.whitespace, words.whitespace_split, words.commenters = " \t\r", True, ""

@@ -177,7 +177,7 @@ def _is_empty(name: str, option: Any) -> bool:
 
 
 def _is_turned_off(name: str, option: Any) -> bool:
-    """True if a command-line option is given as empty, and its setting can be turned off.
+    """True if an empty command-line option turns off a setting from the file or environment.
 
     Only a setting whose default is empty can be turned off.
     """

@@ -15,7 +15,7 @@ from pathlib import Path
 
 
 def _current() -> Path | None:
-    """Return the current directory without links; None if it was removed."""
+    """Return the current directory with symbolic links resolved, or None if it was removed."""
     with suppress(OSError):
         return Path.cwd()
     return None
@@ -50,7 +50,7 @@ def working_directory() -> Path:
     """Return the directory against which relative paths in the settings are resolved.
 
     This is the current directory, unless the agent was started through a symbolic link that now
-    points elsewhere. Then it is that link.
+    points elsewhere. In that case, the path of the link is returned.
     """
     (started_in, link), current = _start(), _current()
     if link is None or current not in (None, started_in) or not link.is_dir():

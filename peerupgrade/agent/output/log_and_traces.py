@@ -115,9 +115,9 @@ def _wants_traces() -> bool:
 
 
 def _transport() -> str:
-    """Return `grpc` or `http`: how OpenTelemetry's variables say that traces are to be sent.
+    """Return the protocol for traces, `grpc` or `http`, as set by OpenTelemetry's variables.
 
-    The word is part of the name of the exporter's package.
+    The result is used to build the name of the exporter's Python package.
     """
     protocol = next(filter(None, map(os.environ.get, _PROTOCOLS)), "http/protobuf").strip().lower()
     if protocol not in ("grpc", "http/protobuf"):

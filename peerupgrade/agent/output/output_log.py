@@ -62,7 +62,10 @@ class OutputLog:
                     _append(self._path, lines)
 
     def newer(self, than: int, count: int) -> tuple[OutputLine, ...]:
-        """Return up to `count` lines after the id `than`, oldest first; for 0, the last lines."""
+        """Return up to `count` log lines whose id is greater than `than`, oldest first.
+
+        If `than` is 0, return the last `count` lines.
+        """
         with self._lock:
             lines = list(self._lines)
         if not than:

@@ -43,13 +43,21 @@ def program_message(output: str) -> str:
 
 
 def _beside_frames(lines: list[str], last_frame: int) -> list[str]:
-    """Return the lines after the last stack trace, or else the line that introduces it."""
+    """Return the lines of a program's output that state the error of its last stack trace.
+
+    These are the message lines after the trace or, if there are none, the last message line before
+    it. `last_frame` is the index of the last line that is a stack frame.
+    """
     after = [line for line in lines[last_frame:] if _is_message(line)]
     return after or [line for line in lines[:last_frame] if _is_message(line)][-1:]
 
 
 def _is_message(line: str) -> bool:
-    """Return False for a stack frame, the indented lines below it, and a runtime's boilerplate."""
+    """Return True if a line of a program's output could be part of an error message.
+
+    Stack frames, indented lines and the boilerplate that a runtime prints around a stack trace do
+    not count.
+    """
     return not (line[0].isspace() or _FRAME.fullmatch(line) or _AROUND_FRAMES.fullmatch(line))
 
 

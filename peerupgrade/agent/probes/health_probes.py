@@ -93,7 +93,7 @@ def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[
 
 
 def _listeners(port: int) -> set[str]:
-    """Return the inodes of the sockets that listen on a port; none without Linux."""
+    """Return the inodes of the sockets that listen on a port; empty except on Linux."""
     inodes = set[str]()
     for name in ("tcp", "tcp6"):
         with suppress(OSError), Path("/proc/net", name).open() as table:

@@ -17,8 +17,8 @@ _COMMAND_TIMEOUT_S = 10.0
 async def read_installed(configuration: Configuration, by_steps: ReadVersion | None) -> str:
     """Return the installed version, from a command, a package or the settings themselves.
 
-    If the configuration has none of these, `by_steps` is asked, which built-in steps such as pip
-    provide.
+    If the configuration has none of these, the function `by_steps` is called. It comes from
+    built-in upgrade steps, such as those for pip.
 
     Raises:
         ConfigError: The version cannot be read.

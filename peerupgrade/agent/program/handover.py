@@ -114,15 +114,15 @@ def received_handover() -> Handover:
 async def check_next_agent(handover: Handover) -> bool:
     """Check that the installed release of peerupgrade accepts the settings, with `--check`.
 
-    The running agent does this before it replaces itself by that release, because its program would
-    die with an agent that cannot start.
+    The running agent does this before it replaces itself by that release, because the supervised
+    program would die if the new agent could not start.
 
     Args:
         handover: A description of this agent, without its program and descriptors.
 
     Returns:
         Whether that release unblocks SIGTERM and SIGINT at its start. If not, they must not be
-        blocked during the replacement, or it would never receive them.
+        blocked during the replacement, or the new agent would never receive them.
 
     Raises:
         ProgramError: The release rejects the settings.

@@ -117,7 +117,10 @@ class ProgramRun:
         return f"{fact}; it must use the sockets of run_listen, as file descriptors from 3 on"
 
     async def warn_if_unused(self, settings: AgentSettings) -> None:
-        """Warn if the program ignores a socket from the agent, at which clients would hang."""
+        """Warn if the program accepts no connections on a listening socket that the agent gave it.
+
+        Clients that connect to such a socket would hang.
+        """
         assert self.sockets is not None
         await asyncio.sleep(settings.healthy_after_s)
         for address in self.sockets.descriptors:

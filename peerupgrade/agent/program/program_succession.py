@@ -78,10 +78,10 @@ class Succession:
         await self._alone.wait()
 
     async def _end(self, run: ProgramRun | None, *, served: bool) -> None:
-        """Stop the one of two running releases that is no longer needed.
+        """Stop the old or the new release after the two have run side by side in an upgrade.
 
-        If that release has `served` clients, first wait until it has accepted the connections that
-        are queued for it.
+        `run` is the release that is no longer needed. If `served` is true, it has been serving
+        clients, so first wait until it has accepted the connections in its queue.
         """
         try:
             if run is None or run.sockets is None:

@@ -23,7 +23,10 @@ _HANDLED_S = 0.01  # the event loop needs a few rounds for signals that it has r
 
 
 def catch_signal(number: signal.Signals, handle: Callable[[], object]) -> None:
-    """Call `handle` in the event loop for a signal; while it is blocked, keep it pending."""
+    """Call `handle` in the event loop whenever a signal arrives.
+
+    If the signal is blocked at that moment, it stays pending instead.
+    """
 
     def received() -> None:
         if number in signal.pthread_sigmask(signal.SIG_BLOCK, ()):

@@ -195,7 +195,7 @@ class Supervisor:
         self._check()
 
     def set_acting(self, version: str, _previous: str | None) -> None:
-        """Write the acting version to the file that the program reads, before the node uses it."""
+        """Write a new acting version to the program's version file, before the node switches."""
         self._acting = version
         self._write_acting(version)
         self._told = version
@@ -360,8 +360,8 @@ class Supervisor:
     def _goes_on(self) -> bool:
         """True if the running program may keep serving while its node is being upgraded.
 
-        That is possible only if the agent owns the program's listening sockets, and the acting
-        version has not changed.
+        That is possible only if the agent owns the program's listening sockets, and the program
+        already knows the current acting version.
         """
         program = self._run or self._adopted
         listens = program is not None and bool(program.sockets and self._settings.run_listen)

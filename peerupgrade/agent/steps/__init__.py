@@ -129,7 +129,9 @@ def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
 
 
 def version_reader(loaded: Loaded) -> ReadVersion | None:
-    """Return the function of the loaded steps that reads the installed version; None without one.
+    """Return the function with which the loaded upgrade steps read the installed version.
+
+    Return None if none of them provides such a function.
 
     Raises:
         ConfigError: More than one of the loaded objects can read the version.

@@ -31,9 +31,9 @@ class EnvironmentCopy:
 
         Args:
             package: The package as `NAME==VERSION`.
-            since: The list of packages that are installed now. If it differs from the list saved
-                after the installation, the result is False, because a restore would undo later
-                changes. Pass None to skip this comparison, if the installation did not finish.
+            since: The list of packages that are installed now. If it differs from the list that was
+                saved after the upgrade, the result is False, because a restore would also undo
+                later changes. Pass None to skip this comparison, as after an unfinished upgrade.
         """
         label, left = self._copy / "package", self._copy / "left"
         if not label.exists() or bounded.file_text(label) != package:

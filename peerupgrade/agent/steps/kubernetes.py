@@ -421,7 +421,10 @@ def _waits_because(container: ContainerStatus) -> str:
 
 
 def _reason(status: Status) -> str:
-    """Return the causes that the API server gives, such as the numbers of a disruption budget."""
+    """Return the reasons that the Kubernetes API server gives for a failed request.
+
+    For a refused eviction, for example, they include the numbers of the pod's disruption budget.
+    """
     causes = (status.details.causes if status.details is not None else None) or []
     return "; ".join(cause.message for cause in causes if cause.message) or status.message or ""
 

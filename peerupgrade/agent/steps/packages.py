@@ -17,7 +17,7 @@ _PYTHON = re.compile(r"^(?:python|version(?:_info)? *= *)(\d+\.\d+)", re.MULTILI
 
 
 def package_version(package: str, path: Sequence[str] | None = None) -> str | None:
-    """Return the installed version of a package; None without one.
+    """Return the installed version of a package; None if it is not installed.
 
     Args:
         package: The name of the package, which may have extras, as in `patroni[etcd3]`.
@@ -43,7 +43,9 @@ def package_version(package: str, path: Sequence[str] | None = None) -> str | No
 def installed_packages(
     path: Sequence[str] | None = None, name: str | None = None
 ) -> Iterator[Distribution]:
-    """Yield the installed Python packages, except versionless remains of an interrupted pip.
+    """Yield the installed Python packages.
+
+    Entries without a version, which an interrupted pip can leave behind, are skipped.
 
     Args:
         path: The directories to search, by default `sys.path`. For each package, the first

@@ -138,7 +138,10 @@ class Pip:
         return not self._marker.exists() and self._has(context.version)
 
     async def _restore(self) -> None:
-        """Restore the previous version if pip was interrupted or failed, and is not running now."""
+        """Restore the package's previous version if an installation with pip did not finish.
+
+        Nothing is done while pip is still running.
+        """
         if not self._marker.exists() or self._pip.locked():
             return
         async with self._pip:

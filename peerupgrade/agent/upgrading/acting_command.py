@@ -39,11 +39,12 @@ class ActingCommand:
         self._has_run = True
 
     def before(self, step: RunStep, acting: Callable[[], str | None]) -> RunStep:
-        """Wrap an upgrade step, so that the command for a new acting version has run before it.
+        """Wrap an upgrade step, so that `on_acting_command` has run at least once before the step.
 
-        That command is `on_acting_command`, and it is only run here if this agent has not run it
-        yet. The step waits for the program, which may itself be waiting for something that the
-        command writes. `acting` returns the acting version, which cannot change during the step.
+        That configured command tells the program the acting version. The step waits for the
+        program, and the program may be waiting for something that the command writes. So the
+        command is run first, unless this agent has already run it. `acting` returns the acting
+        version, which cannot change during the step.
         """
 
         async def run(context: TurnContext) -> str | None:
