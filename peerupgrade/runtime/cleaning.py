@@ -20,7 +20,7 @@ _TEXTS = ("error", "note", "how")
 def without_secrets(event: Input) -> Input:
     """Mask the secrets in the error texts and notes of an input for the node's decision logic.
 
-    Every input passes through here, so that logic (the core) never stores or reports a secret.
+    Every input passes through here, so that the decision logic never stores or reports a secret.
     """
     if isinstance(event, StoreReplied):
         reply = event.reply

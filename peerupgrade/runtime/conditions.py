@@ -50,12 +50,12 @@ class NodeConditions:
         self._notice = WaitNotice(core, cluster)
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
-        """Wait until the cluster has admitted the node, or its program may serve anyway.
+        """Wait until the cluster has admitted the node, or its program may serve without that.
 
         Args:
-            timeout_s: How long to wait for the store's first response, or None for no limit. It
-                also limits the wait for a restarted store that admits nobody until an operator
-                acts.
+            timeout_s: How long to wait for the store's first response, or None for no limit. The
+                limit also applies if the store has restarted, and will admit no node until an
+                operator acts.
             patient: Whether to keep waiting while the installed version is older than the acting
                 version.
 
@@ -133,7 +133,7 @@ class NodeConditions:
         return self._core.membership.view is not None or self._may_serve()
 
     def log_trouble(self) -> None:
-        """Log why the program is not serving, or why it is serving without a working store.
+        """Log why the node's program is not serving, or that it is serving while the store fails.
 
         The same reason is logged only once.
         """
@@ -205,9 +205,9 @@ class NodeConditions:
     async def wait_writable(self, refused: Origin | None, reason: str) -> bool:
         """Wait briefly until the node can write shared data again; return whether to retry.
 
-        `refused` is the node's identity and acting version as they were sent with a write that the
-        store has refused, and `reason` is the store's reason. `refused` is None if no write was
-        sent yet.
+        If the store has refused a write, `refused` holds the node's identity and acting version as
+        sent with that write, and `reason` says why it was refused. `refused` is None if no write
+        has been sent yet.
         """
         membership = self._core.membership
         if self.may_be_returning:

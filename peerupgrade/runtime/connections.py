@@ -99,8 +99,8 @@ def _store_place(settings: Settings) -> str:
 def _is_new_cluster(settings: Settings) -> bool:
     """Return True if it is certain that no node has ever saved state for this cluster.
 
-    That can be known only with a store that the nodes start themselves, because all its nodes are
-    in one directory.
+    That can be known only with a store that the nodes start themselves, because all nodes of such a
+    cluster keep their state under one directory.
     """
     if settings.store:
         return False
@@ -149,7 +149,10 @@ def _is_embedded_store_intact(settings: Settings) -> bool:
 
 
 def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]:
-    """Make a connector for the store, then one for each other server that elects the master."""
+    """Return a connector for the store, followed by one for each additional lock server.
+
+    The master is elected by means of a lock on all of these servers.
+    """
     slot_key = Keys(settings.cluster).record
     lock_s = lock_timeout_s(settings.lock_ttl_s)
     locks = [(parse_store_url(url), lock_s) for url in settings.lock_servers]
@@ -167,7 +170,7 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
     Args:
         settings: The settings to check.
         held: The addresses on which a running agent of this node listens. They do not count as
-            taken, because the agent that replaces the running one may take them over.
+            taken, because a new agent would take them over from the running agent.
 
     Raises:
         ConfigError: A node could not start with these settings.
@@ -192,7 +195,10 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
 
 
 def _check_has_store(settings: Settings) -> None:
-    """Require a store for a node in a short-lived container, or each would be its own cluster."""
+    """Raise `ConfigError` if a node in a short-lived container is given no store.
+
+    Each such node would otherwise start its own store, and so form a cluster of its own.
+    """
     if settings.ephemeral and not settings.observer and not settings.store:
         raise ConfigError(
             "the node is ephemeral, but no store is given",

@@ -35,9 +35,9 @@ class Writer(Protocol):
 class DiskWriter:
     """Runs disk writes one after the other, in a thread that starts with the first write.
 
-    A hand-over between threads takes longer than a write. So everything that is submitted during
-    one iteration of an event loop is handed over together, and reported when the last of those
-    writes has ended.
+    Passing work to a thread takes longer than a write. So all writes that are submitted during one
+    iteration of an event loop go to the thread together, and their results are reported when the
+    last of them has ended.
     """
 
     def __init__(self) -> None:
@@ -85,7 +85,10 @@ def _error_of(write: Write) -> Exception | None:
 
 
 def disk_writer(directory: Path) -> DiskWriter:
-    """Return the writer for the file system of an existing directory."""
+    """Return the disk writer that is shared by all directories on this directory's file system.
+
+    The directory must exist.
+    """
     return _writer_of(directory.stat().st_dev)
 
 

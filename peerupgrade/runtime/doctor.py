@@ -38,8 +38,9 @@ async def examine(
 ) -> list[Finding]:
     """Check each server and the cluster's stored state, and return the findings for operators.
 
-    `links` has one link for each lock server, beginning with the store. `partitions` is the number
-    of parts into which this node would split the shared data of a new cluster.
+    `links` has a connector for each server that takes part in electing the master, beginning with
+    the store. `partitions` is the number of parts into which this node would split the shared data
+    of a new cluster.
     """
     keys = Keys(cluster)
     findings = await _check_server("store", links[0], keys)
@@ -91,7 +92,7 @@ async def _check_notifications(store: Store) -> list[Finding]:
 
 
 async def _check_commands(store: Store, snapshot: Snapshot) -> list[Finding]:
-    """Warn about configured commands of agents that cannot run, before an upgrade needs them."""
+    """Warn about agents' configured commands that cannot be run, before an upgrade needs them."""
     failing = await read_failing_commands(store)
     return [
         Finding("warning", name, error.message, error.hint)

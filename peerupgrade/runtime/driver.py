@@ -68,7 +68,8 @@ log = logging.getLogger("peerupgrade")
 class Ports:
     """Everything through which one node reaches the outside: its connections, disk and clock.
 
-    The store is also the first of the servers whose lock elects the master.
+    The master is elected by means of a lock on one or more servers, of which the store is the
+    first.
 
     Attributes:
         is_new_cluster: Whether it is certain that no node has saved state for this cluster.
@@ -239,9 +240,10 @@ class Driver:
         self.feed(StoreReplied(call.requester, call.call, reply, asked_s))
 
     def _note_refusal(self, request: Request, reply: Reply) -> None:
-        """Log that the store refuses writes, once until it accepts a write again.
+        """Log that the store refuses writes, without repeating the same refusal.
 
-        A successful read does not count, because a store that refuses writes still answers reads.
+        The refusal is forgotten once the store accepts a write. A successful read does not count,
+        because a store that refuses writes still answers reads.
         """
         if isinstance(reply, Failed):
             if reply.refused and reply != self.store_refusal:

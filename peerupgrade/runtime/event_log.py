@@ -27,7 +27,11 @@ class Events:
         self._listeners: set[asyncio.Queue[NodeEvent]] = set()
 
     def publish(self, emitted: Emit, record: ClusterRecord | None) -> None:
-        """Log an event, and send it to all listeners with the revision of the cluster's state."""
+        """Log an event, and send it to all listeners.
+
+        The event is labelled with the change counter (the revision) of `record`, the cluster's
+        state.
+        """
         event = emitted.event
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):
@@ -45,7 +49,10 @@ class Events:
             queue.put_nowait(happened)
 
     def listen(self) -> AsyncGenerator[NodeEvent]:
-        """Return an iterator over the node's future events. A slow reader loses the oldest."""
+        """Return an iterator over the node's future events.
+
+        If the caller reads too slowly, the oldest unread events are dropped.
+        """
         queue: asyncio.Queue[NodeEvent] = asyncio.Queue(_UNREAD_MAX)
         self._listeners.add(queue)
         return self._read(queue)

@@ -16,8 +16,8 @@ from peerupgrade.errors import RefusedError, UnavailableError
 def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> UnavailableError | None:
     """Return an error if a restarted store will admit no node until an operator acts, or None.
 
-    After a restart, the store admits nobody until every member has checked it for lost writes, or
-    that member's lease has ended. A dead member without a lease therefore blocks the store until an
+    After a restart, the store admits nobody until each member has either checked it for lost
+    writes, or lost its lease. A dead member without a lease therefore blocks the store until an
     operator starts or removes that member.
     """
     if snapshot.now_ms < snapshot.quarantine_until_ms:
@@ -44,8 +44,8 @@ def late_rollback(
 ) -> RefusedError:
     """Add a remedy to the error of a node that was refused because its release is too old.
 
-    The new hint names the command that lowers the acting version to that release, and says why the
-    command would be refused as unsafe, if it would.
+    The new hint names the command that lowers the acting version to that release. If the cluster
+    would refuse this command as unsafe, the hint also says why.
     """
     command = downgrade_command(config, cluster)
     evidence = "; ".join(obstacle.evidence for obstacle in obstacles(snapshot, config.installed))

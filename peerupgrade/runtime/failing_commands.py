@@ -21,9 +21,10 @@ _INTERVAL_S = 10.0
 async def report_failing_commands(
     name: str, store: Store, find: Callable[[], Iterable[ConfigError]]
 ) -> None:
-    """Keep the store's list of a node's unusable commands up to date, until cancelled.
+    """Keep reporting to the store which of an agent's configured commands cannot be run.
 
-    `find` is called regularly in a thread, and returns an error for each such command.
+    `find` is called regularly in a thread, and returns an error for each such command. This runs
+    until it is cancelled.
     """
     reported = None
     while True:
@@ -41,7 +42,7 @@ async def report_failing_commands(
 
 
 async def read_failing_commands(store: Store) -> dict[str, list[ConfigError]]:
-    """Return the errors that agents have reported about their unusable commands, by node name.
+    """Return, by node name, the errors of agents' configured commands that cannot be run.
 
     Raises:
         UnavailableError: The store does not answer.

@@ -24,7 +24,7 @@ _SIZE = 2**20  # only pages that are written take up memory
 
 
 class ForkMemory:
-    """Memory shared with forked processes, which holds the last cluster state that a node used."""
+    """Shared memory in which forked worker processes find the last known state of the cluster."""
 
     def __init__(self) -> None:
         self._process = os.getpid()
@@ -44,7 +44,7 @@ class ForkMemory:
     def recall(self) -> ClusterRecord | None:
         """Return the cluster's state as an earlier worker process has stored it, or None.
 
-        The process that created the memory always gets None. It may start its node again much
+        The process that created the memory always gets None. That process may restart its node much
         later, when the stored state is outdated.
         """
         length, checksum = _HEAD.unpack_from(self._shared)

@@ -57,8 +57,8 @@ class Role:
         has_own_program: Whether the program runs in this process. It is False for an agent.
         continues: Whether this agent has replaced another one in the same process.
         takes_over: Whether a new release of the program starts beside the one that serves.
-        has_lasting_switches: Whether a change of version alters something that outlives the node,
-            such as a database.
+        has_lasting_switches: Whether a switch to another acting version alters something that
+            outlives the node, such as a database.
         supervision: How the health of a program that the node's agent runs is judged.
         receivers: Who is sent notifications.
         read_store: Reads the URL of the store again, in case its password has changed.

@@ -24,7 +24,10 @@ _OWN_STOP_S = 0.05
 
 
 class StopAtEnd:
-    """Stops a node when the running event loop or the process ends, unless dismissed before."""
+    """Stops a node automatically when its event loop or its process ends.
+
+    A call of `dismiss` cancels this.
+    """
 
     def __init__(self, stop: _Work, timeout_s: float) -> None:
         self._stop, self._timeout_s = stop, timeout_s

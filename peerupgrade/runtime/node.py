@@ -258,8 +258,9 @@ class Node(OldNode):
     def _serves_on_demand(self) -> bool:
         """Whether the HTTP server is loaded only when its first client connects.
 
-        An agent and a command are there to be asked. A node that installs releases must have loaded
-        the server before an installation replaces its files.
+        That is so for most embedded nodes. Agents, and the temporary nodes of commands, load it at
+        once, because they exist to answer requests. So does a node that installs releases, because
+        an installation may replace the server's files.
         """
         role = self._internals.role
         return role.joins and role.has_own_program and not self._application.turns.installs
@@ -313,9 +314,9 @@ class Node(OldNode):
         """Keep the acting version from rising until the application has finished starting.
 
         This lasts from the node's next `start` until `startup_done` is called. A release that fails
-        in its own startup then cannot lock the previous release out. The node can be used
-        meanwhile. The program's health checks must also pass before the acting version rises. The
-        integrations call this method for you.
+        in its own startup then cannot cause the cluster to refuse the previous release. The node
+        can be used meanwhile. The program's health checks must also pass before the acting version
+        rises. The integrations call this method for you.
         """
         self._expects_startup = True
 
@@ -323,7 +324,8 @@ class Node(OldNode):
         """Report that the application has started, so that the acting version may rise again.
 
         After a call of `expect_startup`, the node keeps the acting version from rising until this
-        report. An application that waits for a version also counts as started.
+        report. An application also counts as started once it waits for a new version to become
+        active, which could otherwise never happen.
         """
         if self._startup is not None:
             self._startup.end()
@@ -355,13 +357,13 @@ class Node(OldNode):
             thread.close()
 
     def _leave_parent(self) -> None:
-        """Forget the node that runs in the process from which this one was forked."""
+        """In a forked process, forget the running node that was inherited from the parent."""
         _INHERITED.append(vars(self).copy())
         self._resources, self._http, self._waiters = AsyncExitStack(), AsyncExitStack(), Waiters()
         self._is_running = False
 
     def _follow_fork(self) -> None:
-        """In a forked process, start a node of its own, since the parent's node thread is gone.
+        """Start a new node in a forked process, which has not inherited the parent's node thread.
 
         This is done only for ephemeral nodes, which have no fixed name and no disk.
         """
@@ -487,7 +489,10 @@ class Node(OldNode):
 
     @property
     def operating(self) -> str | None:
-        """The version that this node behaves as now, or None if it may not serve or knows none."""
+        """The version that this node behaves as now.
+
+        It is None if the node may not serve, or does not know the acting version yet.
+        """
         self._note_poll(self._config.installed)
         behaviour = self._behaviour()
         return str(behaviour.version) if behaviour and behaviour is not UNKNOWN else None
@@ -501,10 +506,11 @@ class Node(OldNode):
         return serving_behaviour(self._started.core.membership, now_s)
 
     def _note_poll(self, wanted: Version) -> None:
-        """Count a check of a gate that cannot open until the application has finished starting.
+        """Count a call of `is_active` that polls for a new version while the application starts.
 
-        The acting version does not rise during the startup, so an application that polls the gate
-        there would wait for ever. After enough checks, the startup therefore counts as finished.
+        The acting version does not rise during the startup, so an application that polls for
+        `wanted` at that time would wait for ever. After enough calls, the startup therefore counts
+        as finished.
         """
         if self._startup is None or self._startup.is_over or self._started is None:
             return
@@ -738,7 +744,7 @@ class Node(OldNode):
     # --- waiting ----------------------------------------------------------------------------------
 
     async def wait_operating(self, *, patient: bool = False) -> None:
-        """Wait until the cluster has admitted this node, or it may serve without its store.
+        """Wait until the cluster has admitted this node, or the node may serve without the store.
 
         Args:
             patient: Whether to keep waiting while the installed version is older than the acting
@@ -803,8 +809,8 @@ class Node(OldNode):
         Args:
             name: The name, which is the same on all nodes.
             plain: Write and read dates, decimals and UUIDs as strings, and tuples and sets as
-                lists, as older releases of peerupgrade (before protocol level 3) did. Once one call
-                has passed True, the collection stays plain.
+                lists, as older releases of peerupgrade (before protocol level 3) did. Once any call
+                has passed True, this applies to the collection for good.
 
         Raises:
             ConfigError: The name cannot be used.
@@ -985,9 +991,9 @@ class Node(OldNode):
         """Decorator: call `callback(notification)` for events that operators should know of.
 
         The master calls it, so the program is told once and not on every node. If the callback
-        fails or takes a minute, it is called again later, for a day; newer notifications do not
-        wait for that. If the master dies meanwhile, the next one calls it, possibly a second time
-        with the same `id`. The callback may be asynchronous.
+        fails or takes longer than a minute, it is retried for up to a day, without delaying newer
+        notifications. If the master dies meanwhile, the next master takes over, and may deliver a
+        notification a second time with the same `id`. The callback may be asynchronous.
 
         Args:
             callback: A function that takes a `peerupgrade.Notification`.
@@ -1069,9 +1075,10 @@ class Node(OldNode):
             self._fork_memory.keep(None)
 
     def _note_types(self, keeps_types: bool) -> None:
-        """Log when the cluster begins to store values with their types, such as dates.
+        """Log when shared data begins to store values such as dates with their types, not as text.
 
-        That happens only after the last node is upgraded, so a test on one node cannot show it.
+        That happens only once every node has a release of peerupgrade that supports it, so a test
+        on one node cannot show the change.
         """
         lacked_types, self._lacks_types = self._lacks_types, not keeps_types
         if lacked_types and keeps_types:

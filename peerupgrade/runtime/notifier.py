@@ -91,7 +91,10 @@ class Notifier:
         await asyncio.sleep(_SETTLE_S)
 
     def _revision(self) -> int:
-        """Return the change counter of the cluster's state; 0 until this master reads the store."""
+        """Return the change counter of the cluster's state.
+
+        The result is 0 until this node, as the master, has read the store.
+        """
         core = self.operations.core
         record = core.membership.newest_record
         return 0 if record is None or core.master.snapshot is None else record.revision
@@ -152,7 +155,10 @@ class Notifier:
         return reason
 
     async def _note(self, changes: Notified) -> None:
-        """Save in the store which notifications were sent. An empty text removes an entry."""
+        """Save in the store which notifications were sent or have failed.
+
+        An empty value in `changes` removes the entry with that key.
+        """
         if changes:
             await self.operations.ports.store.write_notes(self.wanted.book, changes)
             self._notified = {key: text for key, text in (self._notified | changes).items() if text}

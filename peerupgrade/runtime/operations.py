@@ -92,7 +92,8 @@ class Operations:
     It implements `api.node_view.NodeView`.
 
     Attributes:
-        links: One link for each lock server, beginning with the store.
+        links: A connector for each server that takes part in electing the master, beginning with
+            the store.
         receivers: The receivers of notifications.
     """
 
@@ -130,17 +131,20 @@ class Operations:
         return not self.driver.stopped.is_set()
 
     def gossip(self) -> GossipView | None:
-        """Return which nodes this node can reach by gossip, or None if it does not gossip."""
+        """Return which other nodes this node can reach with its direct packets (gossip).
+
+        Return None if gossip is turned off for this node.
+        """
         gossip = self.core.gossip
         return None if gossip is None else observe(self._name, gossip, self.ports.clock.now_s())
 
     def traffic(self) -> Traffic | None:
-        """Return the packet counters of gossip; None if the node does not gossip."""
+        """Return the counts of packets exchanged directly with other nodes; None if that is off."""
         transport = self.ports.transport
         return None if transport is None else transport.traffic
 
     def measurements(self) -> tuple[Measurements, int]:
-        """Return the node's metrics, and how many guarded requests or jobs are running."""
+        """Return the node's metrics, and how many requests or jobs are running in `Node.guard`."""
         return self.application.measured, self.application.guards.count
 
     async def report(self) -> ClusterReport:
@@ -166,7 +170,11 @@ class Operations:
         return report
 
     async def _refusal_of_new_connections(self) -> replies.Failed | None:
-        """Try a new connection to the store; return its refusal, as at `maxclients`, or None."""
+        """Open a test connection to the store, and return the failure if the store refuses it.
+
+        A store does so, for example, when it has reached `maxclients`. In all other cases, the
+        result is None.
+        """
         if not self.links:
             return None
         try:
@@ -329,7 +337,10 @@ class Operations:
         return self.core.membership.record
 
     def events(self) -> AsyncGenerator[NodeEvent]:
-        """Return an iterator over the node's future events. A slow reader loses the oldest."""
+        """Return an iterator over the node's future events.
+
+        If the caller reads too slowly, the oldest unread events are dropped.
+        """
         return self.event_log.listen()
 
     async def doctor(self) -> list[Finding]:
@@ -480,10 +491,12 @@ class Operations:
         return True
 
     async def set_away(self, away: bool) -> None:
-        """Take the node out of service and wait for its requests, or put it back in service.
+        """Take the node out of service, or put it back in service if `away` is False.
+
+        When it is taken out, this waits until its running requests and jobs have ended.
 
         Raises:
-            RefusedError: The node is out of service for its upgrade.
+            RefusedError: The node cannot be put back, because it is being upgraded.
         """
         if not away and self.core.membership.is_in_upgrade:
             raise RefusedError(
@@ -546,11 +559,12 @@ class Operations:
 
 
 def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
-    """Correct the problem "no master" in a list of what blocks an upgrade, and return the list.
+    """Adapt the problem "no master" for a command that reads the store without a running node.
 
-    The list comes from a temporary node that a command has started, which cannot become master. So
-    the advice to start a real node is added. If the cluster has no members, such as a service that
-    is scaled to zero, it needs no master, and the problem is dropped.
+    `own` lists what blocks an upgrade, as seen by the command's temporary node, and the adapted
+    list is returned. A temporary node cannot become master, so the advice to start a real node is
+    added. If the cluster has no members, such as a service that is scaled to zero, it needs no
+    master, and the problem is dropped.
     """
     corrected = []
     for blocker in own:
@@ -563,9 +577,10 @@ def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:
-    """Update a snapshot of the store with the node's own copy of the cluster's state, if newer.
+    """Return a snapshot of the store, updated with `record` if that is newer.
 
-    All parts of an answer then show the same state.
+    `record` is the node's own copy of the cluster's state. With the update, all parts of a report
+    show the same state.
     """
     if snapshot is None or record is None or not is_same_and_newer(record, snapshot.record):
         return snapshot

@@ -37,7 +37,10 @@ class RaiseLog:
         self._watch = RaiseWatch()
 
     def receive(self, now_s: float, message: Broadcast) -> None:
-        """Use a broadcast to time the rise of the acting version; save the result at its end."""
+        """Note when a message from the store arrived, to time a rise of the acting version.
+
+        If the message shows that the rise is complete, save the timings in the store.
+        """
         if isinstance(message, RecordChanged):
             completed = self._watch.record_changed(now_s, message.record)
             if completed is not None:

@@ -30,7 +30,7 @@ class Notifying:
 
     Attributes:
         callback: The function that the master calls. It is called again later if it fails or takes
-            a minute.
+            longer than a minute.
         blocked_s: How long something must hold back the upgrade before it is reported.
         book: The name of the hash in the store, one of `BOOKS`, in which masters note what was
             sent. Each receiver needs its own.

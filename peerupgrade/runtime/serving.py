@@ -56,8 +56,8 @@ def read_access(settings: Settings, generated: list[Token] | None = None) -> lis
 
     Args:
         settings: The node's settings, in which `listen` must not be empty.
-        generated: An earlier generated token to keep if the settings have none. By default a new
-            one is generated.
+        generated: The node's previously generated token, if it is to be kept. A node generates its
+            own token if the settings have none and it listens only on loopback.
 
     Raises:
         ConfigError: The file cannot be used.
@@ -146,7 +146,7 @@ def _publish(settings: Settings, url: str, tokens: list[Token]) -> Path | None:
 
 @asynccontextmanager
 async def _published(settings: Settings, url: str, tokens: list[Token]) -> AsyncIterator[None]:
-    """Keep a file in place by which commands on this machine find the node.
+    """During the block, keep a file that tells commands on this machine how to reach the node.
 
     The file is written again if a logout or a cleanup job has removed it.
     """

@@ -37,9 +37,9 @@ class Startup:
             self._feed(ProgramChanged(ProgramState.STARTED))
 
     def note_poll(self) -> None:
-        """Count a check of a closed gate; after many of them, treat the startup as finished.
+        """Count a call of `is_active` that returned False; after many, end the startup.
 
-        An application that polls a gate is waiting for a new acting version. The version does not
+        An application that keeps asking is waiting for a new acting version. The version does not
         rise during the application's startup, so the wait would never end.
         """
         self._polls += 1

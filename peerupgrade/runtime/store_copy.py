@@ -21,7 +21,7 @@ _POLL_S = 2.0  # between reads of what is not broadcast: progress of data and ho
 
 @dataclass(slots=True)
 class StoreCopy:
-    """A local copy of the cluster's state in the store, which broadcasts keep up to date.
+    """A node's copy of the cluster's state, kept up to date by messages that the store publishes.
 
     Theory of operation: the node reads the store once. Then it applies the store's broadcasts about
     changed members, and reads again only when it has missed a message. So watching an idle cluster

@@ -17,7 +17,9 @@ _log = logging.getLogger("peerupgrade")
 
 
 def read_scheme(settings: Mapping[str, Any]) -> Scheme:
-    """Build the version scheme that the settings name, reading its list of versions if needed.
+    """Return the version scheme of the settings: the rules for parsing and ordering versions.
+
+    If the scheme takes its versions from a file, the file is read.
 
     Args:
         settings: A mapping with `changes`, `version_scheme` and `version_list`, if they are given.

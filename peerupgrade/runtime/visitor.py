@@ -65,7 +65,7 @@ class Visitor(Node):
         return Client(served.url, self.settings.token)
 
     def caretaker(self) -> Node | None:
-        """Return a new temporary node that can be master while a command carries out a downgrade.
+        """Return a temporary node that acts as the master while a command carries out a downgrade.
 
         The master makes the cluster's decisions, so a cluster whose nodes are all stopped needs
         this stand-in. Return None if the cluster has a master, or has no acting version yet.

@@ -53,8 +53,8 @@ async def call(
 class _Watch:
     """Logs a warning, with the stack, if an event loop does not respond during a callback.
 
-    One thread watches the callbacks of all nodes. It polls, because waking it would delay every
-    switch.
+    One thread watches the callbacks of all nodes. The thread polls, because waking it for each
+    callback would delay every switch to a new version.
     """
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class _Watch:
             self._thread.start()
 
     def end(self, where: _Where) -> None:
-        """Stop watching an event loop for blocking on behalf of a callback, which has ended."""
+        """Note that a callback has ended; once none runs, its event loop is no longer watched."""
         self._running[where] -= 1
         if not self._running[where]:
             del self._running[where]

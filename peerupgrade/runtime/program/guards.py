@@ -116,7 +116,7 @@ class Guards:
 
     @property
     def count(self) -> int:
-        """The number of guarded operations (requests or jobs) in progress."""
+        """The number of requests and jobs that are running inside `Node.guard`."""
         return len(self._operations)
 
     def begin_if_steady(self, name: str) -> Operation | None:
