@@ -29,8 +29,9 @@ _ACTIONS = {
 def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Group the reasons why an upgrade waits (blockers), the most urgent group first.
 
-    Blockers that differ only in their node form one group, called a concern. After a few variants
-    of one kind of blocker, all others of that kind form a single concern.
+    Blockers that differ only in their node form one group, called a concern. The number of concerns
+    for each kind of blocker is limited: any further blockers of that kind are merged into one last
+    concern.
     """
     groups: dict[tuple[object, str], list[Blocker]] = {}
     variants = Counter[object]()
@@ -46,9 +47,10 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
 
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Group the reasons why an upgrade waits for display, merging those of several nodes.
+    """Return the reasons why an upgrade waits, grouped for display.
 
-    The reason "a rollout is under way" is omitted, because the headline already says so.
+    A reason that applies to several nodes is listed once. The reason "a rollout is under way" is
+    omitted, because the status line above the list already says so.
     """
     return find_concerns(
         blocker for blocker in blockers if blocker.code != rollout_reasons.under_way.code
@@ -105,7 +107,10 @@ def make_headline(
 
 
 def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headline:
-    """Build the headline for a cluster without blockers, naming members that do not serve."""
+    """Build the one-line summary of a cluster in which nothing blocks an upgrade.
+
+    The summary names members that are not serving, if there are any.
+    """
     # A suspected member does not count as down: gossip suspects a healthy node now and then, and
     # decides within seconds.
     down = [

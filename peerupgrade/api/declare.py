@@ -31,7 +31,9 @@ class Caller(Protocol):
 
 
 class Endpoint(Generic[P, Q, R]):
-    """The declaration of an HTTP endpoint, from which route, client method and OpenAPI follow.
+    """The declaration of an HTTP endpoint.
+
+    The server's route, the client's method and the OpenAPI description are generated from it.
 
     The subclasses `Get`, `Post` and `Stream` set the defaults.
 
@@ -101,7 +103,7 @@ class Endpoint(Generic[P, Q, R]):
 
 
 class Call(Endpoint[P, Q, R]):
-    """An endpoint with one response.
+    """An HTTP endpoint that answers each request with a single response, not with a stream.
 
     As an attribute of a client it is a method that takes the request's fields as arguments.
     """
@@ -132,7 +134,7 @@ class Post(Call[P, Q, R]):
 
 
 class Stream(Endpoint[P, Q, R]):
-    """An endpoint that responds with server-sent events, each of them a `response`."""
+    """An HTTP endpoint that answers with server-sent events, each of the type `response`."""
 
     media_type = EVENT_STREAM
     is_slow = True

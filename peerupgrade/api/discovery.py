@@ -84,7 +84,7 @@ def write_private_file(name: str, text: str) -> Path:
 
 
 def withdraw(path: Path) -> None:
-    """Remove the file that announces this node to commands, unless another process replaced it."""
+    """Remove the file by which commands find this node, unless another process has rewritten it."""
     running = _read(path)
     if running is not None and running.pid == os.getpid():
         path.unlink(missing_ok=True)
@@ -140,7 +140,7 @@ def _private_directory() -> Path:
 
 
 def _files(directory: Path) -> list[Path]:
-    """List the files of nodes; none if the directory is missing, or belongs to another user."""
+    """List the files that describe running nodes; empty if the directory cannot be read."""
     try:
         return list(directory.glob("*.json"))
     except PermissionError:

@@ -49,7 +49,10 @@ class HttpError(Exception):
 
 
 class Guard:
-    """Refuses HTTP requests without a sufficient token, from foreign web pages, or too frequent.
+    """Decides whether an HTTP request to a node is allowed.
+
+    A request is refused if its token is insufficient, if it comes from another site's web page, or
+    if its client sends too many requests.
 
     Args:
         tokens: The accepted tokens. Without any, all changes are refused.

@@ -49,7 +49,9 @@ class Listener:
 
 
 async def open_listener(listen: str) -> Listener:
-    """Listen at HOST:PORT. `::` includes IPv4, and means IPv4 alone on a machine without IPv6.
+    """Open listening sockets at an address of the form HOST:PORT.
+
+    The host `::` accepts both IPv6 and IPv4, or only IPv4 on a machine without IPv6.
 
     Raises:
         ConfigError: The address cannot be used.

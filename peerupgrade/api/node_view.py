@@ -32,7 +32,8 @@ class ClusterReport:
 
     Attributes:
         blockers: The reasons why the upgrade has not finished; empty if it has.
-        live: Whether the store answered. If not, the report has its state at `as_of_ms`.
+        live: Whether the store answered. If not, the report shows the last known state, from the
+            time `as_of_ms`.
         as_of_ms: The Unix time of the reported state.
         note: Why the report is not live, or what is wrong with the store; otherwise empty.
         snapshot: The contents of the store, or None if it has never answered.

@@ -105,7 +105,7 @@ _REQUESTS = {requests.ResolveParked: {"verdict": "action"}}
 
 
 def encode(response: object) -> bytes:
-    """Encode a response as JSON, adding the fields under which older releases sent its values."""
+    """Encode a response as JSON, repeating renamed fields under their old names for old clients."""
     fields = _with_old_fields(response)
     if type(response) is status.ClusterRecord:
         # Endpoints that change the cluster record once returned it in a field.

@@ -184,7 +184,8 @@ def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
 def why_response(report: ClusterReport, refused: Sequence[str] = ()) -> status.Why:
     """Build the response of `/v1/why`, which lists why an upgrade has not finished.
 
-    `refused` has the error answers of receivers that have refused notifications.
+    `refused` has the error texts of notifications that could not be delivered, for example to a
+    webhook.
     """
     blockers = _blockers(report.blockers)
     return status.Why(**freshness(report), blockers=blockers, refused_notifications=tuple(refused))
@@ -285,7 +286,11 @@ def member_response(
 
 
 def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
-    """Check whether a node's gossip heartbeat is more current than the store's entry for it."""
+    """Return True if a node's own announcement should be shown instead of the store's entry.
+
+    `heartbeat` is what the node has sent directly to other nodes, and `known` is the store's entry
+    for it. `live` says whether the store has just answered.
+    """
     return known is None or (not live and heartbeat.incarnation >= known.incarnation)
 
 
@@ -339,7 +344,10 @@ def _with_state(
 
 
 def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Topology:
-    """Build the response of `/v1/topology`: the reachability of nodes by zone, and traffic."""
+    """Build the response of `/v1/topology`: which nodes are reachable, and the packet counts.
+
+    The nodes are grouped by their zone, such as a data centre.
+    """
     zones: dict[str, list[members.GossipNode]] = {}
     for name in sort_naturally(gossip.sightings):
         seen = gossip.sightings[name]
@@ -363,7 +371,7 @@ def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Top
 
 
 def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
-    """Return the response fields whose values come from a node's gossip heartbeat."""
+    """Return the response fields that come from a node's announcement to its peers (gossip)."""
     return {
         "incarnation": heartbeat.incarnation,
         "membership": str(heartbeat.membership),
@@ -376,7 +384,7 @@ def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
 
 
 def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachability:
-    """Describe whether a node is reachable, as seen by the gossip of the answering node."""
+    """Describe whether the answering node can reach another node by direct packets (gossip)."""
     if seen is None:
         return members.Reachability(gossip_state="unknown" if gossips else None)
     condition = seen.heartbeat.condition
@@ -471,7 +479,7 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 
 def _warnings(view: RolloutView) -> tuple[str, ...]:
-    """Return warnings about failures that a rollout would not notice on the remaining nodes.
+    """Return warnings about failures that a rollout would miss on the nodes still to upgrade.
 
     For example, these nodes may have no health probe.
     """

@@ -427,7 +427,7 @@ class Handlers:
     async def _versions(
         self, version: str, lowest: str | None
     ) -> tuple[Version, Version | None, list[str]]:
-        """Parse a version, and find the lowest version that it supports.
+        """Parse the version of a release, and find the oldest version that this release supports.
 
         Returns:
             The version, the lowest supported version if it was given or the node can tell, and a

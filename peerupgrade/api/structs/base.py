@@ -30,8 +30,8 @@ VersionText = Annotated[
 class Request(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Parameters of an endpoint: the query of a GET, the JSON body of a POST.
 
-    A client leaves out parameters that have their default value. So a node of an older release,
-    which refuses unknown parameters, accepts a request unless it really uses a newer one.
+    A client leaves out parameters that have their default value. Nodes refuse unknown parameters,
+    so this lets an older node accept any request that does not set a newer parameter.
     """
 
     def __post_init__(self) -> None:
@@ -68,7 +68,8 @@ class Response(Struct, frozen=True, kw_only=True):
     """The base class of all responses of the HTTP API, and of the objects nested in them.
 
     Every field has a default that means "unknown", because older nodes do not send newer fields.
-    When a response is made, only the `..._ms` form of a time is given; the text is derived from it.
+    Each time has two fields: the caller sets the one that ends in `_ms`, and the one with ISO 8601
+    text is derived from it.
     """
 
     def __post_init__(self) -> None:
@@ -83,8 +84,9 @@ class Response(Struct, frozen=True, kw_only=True):
     def of(cls, source: object, /, **given: Any) -> Self:
         """Build a response from an internal object, by copying attributes of the same name.
 
-        A field that is not given is the attribute of `source` with the same name. Either way it is
-        converted to its declared type: a version to text, a nested value to its response.
+        A value in `given` takes precedence over the attribute of `source`. Each value is converted
+        to the type of its field, for example a version to text, or a nested object to a nested
+        response.
 
         Raises:
             AttributeError: A field is neither given nor in `source`. Defaults are never used.
@@ -99,7 +101,8 @@ class Freshness(Response, frozen=True, kw_only=True):
     """The fields of a response that say whether the store answered, and how old the data is.
 
     Attributes:
-        live: Whether the store answered. If false, the response has its state at `as_of`.
+        live: Whether the store answered. If false, the response shows the last known state, from
+            the time `as_of`.
         note: Why the response is not live, or what is wrong with the store; otherwise empty.
         now: The time on the store's clock when the response was made.
         as_of: The time at which the data was current.

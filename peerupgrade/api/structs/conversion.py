@@ -12,7 +12,7 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
 
     Attributes:
         format: The target format; null if no member knows it.
-        to_convert: The number of records left to convert, without parked ones.
+        to_convert: The number of records left to convert, not counting those that have failed.
         progress: The converted share, from 0 to 1.
         remaining_s: The estimated seconds until the end; null without an estimate.
         converter: The name of the node that converts, or last did; null if none ever did.
@@ -33,7 +33,7 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
 
 
 class StepProgress(Response, frozen=True, kw_only=True):
-    """The progress of a hook, such as a migration, which runs once for the whole cluster.
+    """The progress of a function that runs once per upgrade (a hook), such as a migration.
 
     Attributes:
         phase: `before` if it runs before the acting version rises, `migration` if it runs after all
@@ -114,10 +114,10 @@ class Rehearsal(Response, frozen=True, kw_only=True):
 
 
 class ResolvedRecords(Response, frozen=True, kw_only=True):
-    """The answer to a decision about parked records, whose conversion had failed.
+    """The answer to a request to retry, skip or delete records that could not be converted.
 
     Attributes:
-        count: The number of parked records that the decision applies to.
+        count: The number of records to which the request applied.
     """
 
     count: int | None = None

@@ -28,7 +28,9 @@ class Reachability(Response, frozen=True, kw_only=True):
 
 
 class Member(Reachability, frozen=True, kw_only=True):
-    """A member of the cluster, as the store and gossip know it. A null field is unknown.
+    """A member of the cluster, as known from the store and from gossip.
+
+    Gossip consists of the packets that nodes send to each other directly. A null field is unknown.
 
     Attributes:
         registered: Whether the store lists it as a member.
@@ -38,13 +40,14 @@ class Member(Reachability, frozen=True, kw_only=True):
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
             being upgraded).
         operating: The version that it behaves as.
-        operating_revision: The number of the newest change to the cluster's state that it has
-            confirmed.
+        operating_revision: The number of the newest change to the cluster's state that the member
+            has confirmed.
         callback_failure: Why it could not switch to the acting version, or empty.
         drained: Whether it has stopped taking new work.
         has_slot: Whether a rollout or a script may take it down now.
-        policy: What it does without the store: `freeze` (keeps operating), `suspend` (stops when
-            its lease ends), or `serve` (is ephemeral, and serves with its last known version).
+        policy: What the member does while it cannot reach the store: `freeze` (keeps serving at its
+            version), `suspend` (stops when its lease ends), or `serve` (runs in a short-lived
+            container, and serves with its last known version).
         release: The release of peerupgrade that it runs.
     """
 
@@ -81,7 +84,8 @@ class Member(Reachability, frozen=True, kw_only=True):
 class ExcludedMember(Response, frozen=True, kw_only=True):
     """A member that was removed from the cluster.
 
-    Each registration of a node has a number, its `incarnation`. This one is never admitted again.
+    Each time that a node registers with the cluster, it gets a number, its `incarnation`. The
+    registration with the number given here is never admitted again.
     """
 
     name: str = ""
@@ -123,14 +127,14 @@ class GossipNode(Reachability, frozen=True, kw_only=True):
 
 
 class GossipZone(Response, frozen=True, kw_only=True):
-    """The nodes of one zone."""
+    """The nodes of one zone, such as a data centre."""
 
     name: str = ""
     nodes: tuple[GossipNode, ...] = ()
 
 
 class Traffic(Response, frozen=True, kw_only=True):
-    """The counts of a node's gossip packets since it started.
+    """The counts of packets that a node has exchanged directly with other nodes since its start.
 
     Attributes:
         unsent: The packets that could not be sent, by reason.
@@ -145,7 +149,7 @@ class Traffic(Response, frozen=True, kw_only=True):
 
 
 class Topology(Response, frozen=True, kw_only=True):
-    """The nodes by zone, as seen by the gossip of the node `answered_by`."""
+    """The nodes that the node `answered_by` knows from direct packets (gossip), by zone."""
 
     answered_by: str = ""
     gossip_address: str = ""

@@ -138,7 +138,10 @@ class RemoveFreeze(Request, frozen=True, kw_only=True):
 
 
 class Versions(Request, frozen=True, kw_only=True):
-    """Installed version of a node, and the lowest version that it supports."""
+    """A request to check whether a node with the installed version `version` would be admitted.
+
+    `lowest_supported` is the oldest version that this release can work with.
+    """
 
     version: VersionText
     lowest_supported: VersionText
@@ -173,7 +176,8 @@ class ReturnSlot(Request, frozen=True, kw_only=True):
     """A request to give back the permission to take the node `name` down.
 
     Attributes:
-        outcome: `up` (the node operates again), `unused` (it was not taken down) or `gone`.
+        outcome: `up` (the node serves again), `unused` (it was not taken down) or `gone` (it will
+            not return).
     """
 
     name: Line
@@ -185,10 +189,10 @@ class ReturnSlot(Request, frozen=True, kw_only=True):
 
 
 class ResolveParked(Request, frozen=True, kw_only=True):
-    """A request to retry, skip or delete parked records, whose conversion has failed.
+    """A request to retry, skip or delete records that could not be converted to a new format.
 
     Attributes:
-        key: The key of one record, or empty for all parked records of the collection.
+        key: The key of one record, or empty for all such records of the collection.
         action: `retry` converts them again, `skip` sets them aside unconverted, `delete` removes
             them.
     """
@@ -245,8 +249,8 @@ class PlanUpgrade(Request, frozen=True, kw_only=True):
 
     Attributes:
         version: The version to install on every node.
-        lowest_supported: The oldest version that the new one supports. By default, nodes that have
-            the new version report this.
+        lowest_supported: The oldest version that the new one supports. By default, this is taken
+            from nodes that already have the new version.
         skip: The names of nodes to leave out.
         sample: The number of records from each collection of shared data to convert as a trial.
         strategy: The options of the rollout.

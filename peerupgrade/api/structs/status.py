@@ -36,7 +36,7 @@ class Ready(Probe, frozen=True, kw_only=True):
     """The answer of the readiness probe.
 
     Attributes:
-        ready: Whether the node operates. If not, `state` and `reason` say why.
+        ready: Whether the node's program should get requests. If not, `state` and `reason` say why.
     """
 
     ready: bool = False
@@ -45,7 +45,7 @@ class Ready(Probe, frozen=True, kw_only=True):
 
     @property
     def passes(self) -> bool:
-        """True if the node operates."""
+        """True if the node is ready, so that its program should get requests."""
         return self.ready
 
 
@@ -53,10 +53,10 @@ class NodeInfo(Response, frozen=True, kw_only=True):
     """Status of the answering node.
 
     Attributes:
-        operating: The version that the node behaves as; null while it is suspended (see `reason`).
-        acting: The acting version in the newest cluster record that it knows.
-        revision: The number of that record, which grows with each change to the cluster's state.
-        epoch: The number of the node's term as master; 0 unless it is the master.
+        operating: The version that the node behaves as; null while it may not serve (see `reason`).
+        acting: The acting version in the newest state of the cluster that the node knows.
+        revision: The number of that state, which grows with each change.
+        epoch: A number that grows with each new master; 0 unless this node is the master.
         store_failure: Why the last request to the store has failed, or empty.
         quorum_lost: Whether too few of the servers that elect the master answered.
         callback_failure: Why the node's callbacks failed, or empty.
@@ -110,7 +110,7 @@ class Acting(Response, frozen=True, kw_only=True):
 
 
 class Hold(Response, frozen=True, kw_only=True):
-    """An order that holds back the acting version, or pauses a rollout or a data conversion.
+    """An order that keeps the acting version from rising, or pauses a rollout or data conversion.
 
     Attributes:
         until: When it ends by itself; null if an operator must end it.
@@ -137,7 +137,7 @@ class Freeze(Response, frozen=True, kw_only=True):
 
 
 class Bake(Response, frozen=True, kw_only=True):
-    """A waiting period in which all members must run `version` before it becomes the acting one."""
+    """A period for which all members must run `version` before it becomes the acting version."""
 
     version: str = ""
     began_at: str | None = None
@@ -184,10 +184,11 @@ class RequestedDowngrade(Response, frozen=True, kw_only=True):
 
 
 class Repartition(Response, frozen=True, kw_only=True):
-    """A change in the number of partitions that hold the shared data, from `before` to `to`.
+    """A change in the number of parts into which shared data is split, from `before` to `to`.
 
     Attributes:
-        moving: Whether records are being moved. Before that, the members are informed.
+        moving: Whether records are being moved. It is false while the members are still being told
+            of the change.
         records_left: How many records are still in the old partitions; null if unknown.
     """
 
@@ -210,7 +211,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         generation: The id of the cluster; a wiped store gets a new one.
         revision: A number that increases with every change.
         master: The name of the master.
-        epoch: The number of its term as master.
+        epoch: A number that grows with each new master.
         acting: The version that the cluster behaves as.
         raising_to: The next acting version, while the cluster is switching to it.
         provisional: The next acting version, while its behaviour is on trial and can still be taken
@@ -333,8 +334,8 @@ class Why(Freshness, frozen=True, kw_only=True):
 
     Attributes:
         blockers: The reasons; empty if no upgrade is unfinished.
-        refused_notifications: The answers of receivers that have refused notifications, because of
-            which operators may not learn of blockers.
+        refused_notifications: The errors of notifications that their receiver, such as a webhook,
+            has refused. Operators may have missed these notifications.
     """
 
     blockers: tuple[Blocker, ...] | None = None
@@ -494,8 +495,8 @@ class Notified(Response, frozen=True, kw_only=True):
     """The result of sending a test notification.
 
     Attributes:
-        receivers: The error of each receiver, by the name of its setting, such as `notify_url`. It
-            is empty if the receiver has accepted the message.
+        receivers: The error of each receiver, by the name of its setting, such as `notify_url`. An
+            error is empty if the receiver has accepted the message.
     """
 
     receivers: dict[str, str] = field(default_factory=dict)

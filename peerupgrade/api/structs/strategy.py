@@ -54,7 +54,7 @@ else:
 
 
 def options_of(strategy: rollout_options.Strategy) -> StrategyOptions:
-    """Convert a rollout's strategy to the options that API requests and responses use."""
+    """Convert a rollout's strategy (its pace and its checks) to the form used in the HTTP API."""
     values = rollout_options.to_options(strategy)
     share = values.pop("budget_percent")
     return StrategyOptions(**values | ({"budget": f"{share}%"} if share else {}))
@@ -75,7 +75,7 @@ def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
 
 
 def changes_in(options: StrategyChanges) -> rollout_options.Changes:
-    """Read the strategy options of a request.
+    """Parse the rollout options that a request sets, such as how many nodes may be down at once.
 
     Raises:
         ConfigError: A value is invalid.

@@ -15,7 +15,8 @@ class RolloutMember(Response, frozen=True, kw_only=True):
 
     Attributes:
         membership: `serving`, `standby` or `away`.
-        reachable: False if gossip cannot reach the node; null if that is unknown.
+        reachable: False if the answering node cannot reach this node directly; null if that is
+            unknown.
         state: `waiting`, `in_progress`, `done` or `skipped`.
         step, step_state, attempt, note: The current step of its upgrade, with that step's state,
             attempt and message. While the node waits, they describe the step `prepare`. They are
@@ -105,7 +106,7 @@ class EndedRollout(Response, frozen=True, kw_only=True):
 
 
 class Upgrade(Freshness, frozen=True, kw_only=True):
-    """The rollout in progress, and the last upgrade and the last task that ended, if any.
+    """The rollout in progress, if any, and the most recently ended upgrade and task.
 
     A rollout upgrades one node after the other, or runs a task on each, such as a restart.
 
@@ -149,7 +150,7 @@ class TimelineNode(Response, frozen=True, kw_only=True):
 
 
 class Timeline(Response, frozen=True, kw_only=True):
-    """The latest rollout over time, as far as the history has it.
+    """The timeline of the latest rollout, as far as the cluster's history still records it.
 
     Attributes:
         title: A title such as `rollout to 2.0`; empty if there was no rollout.
@@ -173,7 +174,7 @@ class PlannedNode(Response, frozen=True, kw_only=True):
 
     Attributes:
         membership: `serving`, `standby` or `away`.
-        reachable: False if its lease has ended or gossip cannot reach it.
+        reachable: False if its lease has ended, or the answering node cannot reach it directly.
         resigns: Whether it hands the role of master over before it is taken down.
         slot_by: The holder of the permission to take it down; null if there is none.
     """
@@ -207,6 +208,8 @@ class Batch(Response, frozen=True, kw_only=True):
 class Capacity(Response, frozen=True, kw_only=True):
     """How many members a zone has, how many serve, and how many an upgrade would take down.
 
+    A zone is a group of nodes, such as a data centre.
+
     Attributes:
         down_max: How many members the rollout takes down at the same time.
     """
@@ -234,9 +237,10 @@ class IntermediateVersion(Response, frozen=True, kw_only=True):
 
 
 class PlannedSteps(Response, frozen=True, kw_only=True):
-    """The functions that an upgrade would run once for the cluster, and the nodes that have them.
+    """The nodes that can run the once-per-upgrade functions of one version and phase.
 
-    These hooks are, for example, migrations.
+    `phase` says whether the functions run before the acting version rises, or after it as
+    migrations.
     """
 
     phase: str = ""
