@@ -81,10 +81,11 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 async def _guarded(
     node: Node, name: str, request: web.Request, handler: Handler
 ) -> web.StreamResponse:
-    """Handle a request at one version, on the slow path for a node in an unusual state.
+    """Handle a request inside `node.guard`, which keeps it at one version from start to end.
 
-    If the node's lease has just expired, the request waits briefly for its renewal. If the node may
-    not serve, the response has the status 503.
+    This is the slow path, used when the node is not serving normally. If the node's lease has just
+    expired, the request waits briefly for its renewal. If the node may not serve, the response has
+    the status 503.
     """
     async with AsyncExitStack() as stack:
         try:

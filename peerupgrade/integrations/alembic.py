@@ -79,20 +79,20 @@ _EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
 
 
 class Schema:
-    """Runs Alembic revisions that name a release and a phase as part of the cluster's upgrade.
+    """Runs a database's Alembic revisions at the right moments of the cluster's upgrade.
 
-    The phase is `expand`, for additions that run before the acting version rises, or `contract`,
-    for removals that run once no node uses the old schema. Create the `Schema` before the node
-    starts. `alembic upgrade head` prepares a new database, but in an existing database it leaves
-    the removals to the cluster.
+    Each such revision names its release and its phase. The phase is `expand`, for additions that
+    run before the acting version rises, or `contract`, for removals that run once no node uses the
+    old schema. Create the `Schema` before the node starts. `alembic upgrade head` prepares a new
+    database, but in an existing database it leaves the removals to the cluster.
 
     Args:
         node: A node that has not started.
         url: The database's URL for SQLAlchemy, with a driver that is not asynchronous.
         directory: Alembic's directory, which contains `versions`. Its `env.py` is not used.
         configure: Options for Alembic's `MigrationContext`, such as `version_table_schema`.
-        name: The name of the database, if the node has several. Revisions get it as `engine_name`
-            if they take that argument, as those of Alembic's template `multidb` do.
+        name: The name of the database, if the node has several. It is passed as `engine_name` to
+            revisions that take this argument, such as those made from Alembic's template `multidb`.
 
     Attributes:
         latency: How long the application's own statements take; see `observe`.
@@ -302,7 +302,10 @@ class Schema:
 
     @asynccontextmanager
     async def _database(self) -> AsyncIterator[None]:
-        """Prepare the database for a migration, and close the connection at its end."""
+        """Wrap a migration: first set up the table that locks out replaced masters, then clean up.
+
+        The database connections are closed at the end of the block.
+        """
         await asyncio.to_thread(self._create_fence)
         try:
             yield
@@ -319,8 +322,8 @@ class Schema:
     def _enter(self, connection: Connection, epoch: int) -> None:
         """Write this master's number to the database, so that a replaced master can change nothing.
 
-        The number (the epoch) grows with each new master, and the database refuses a lower one. It
-        thus serves as a fencing token.
+        The number (the epoch) grows with each new master, and the write fails if the database
+        already has a higher number. The number thus serves as a fencing token.
 
         Raises:
             RefusedError: This master was replaced.

@@ -221,12 +221,13 @@ def _no_steps_if_ahead(
     *args: Any,
     **options: Any,
 ) -> list[RevisionStep]:
-    """Let `alembic upgrade` do nothing, instead of failing, if a later release added to the schema.
+    """Make `alembic upgrade` do nothing if a later release has already added to the schema.
 
     Alembic's own function, `usual`, fails if the database has a revision that the project does not
     know. If the database shows that all such revisions have only added to the schema so far, they
-    are harmless, and this returns no steps. This handling applies to all projects, because the
-    older release may not have any revision that is marked for peerupgrade.
+    are harmless, and this function returns no steps instead of failing. This handling applies to
+    all projects, because the older release may not have any revision that is marked for
+    peerupgrade.
     """
     from alembic.util import CommandError
 
@@ -313,7 +314,7 @@ def _protect_own_tables() -> None:
 
 
 def _texts(script: Script) -> tuple[str, str]:
-    """Return a revision's variables `release` and `phase`, with "" for any that is no string.
+    """Return a revision's variables `release` and `phase`, or "" for each that is not a string.
 
     A revision may use these names for something else, such as a table.
     """

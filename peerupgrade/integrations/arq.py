@@ -52,8 +52,8 @@ class NodeJobs:
 
     Args:
         node: A node that is not running.
-        backlog: Records the open jobs, so that an upgrade can wait for the old ones. By default
-            they are not recorded.
+        backlog: Records the unfinished jobs, so that an upgrade can wait for the old ones. By
+            default they are not recorded.
 
     Raises:
         ConfigError: This release of arq has changed something that is used here.
@@ -180,7 +180,10 @@ class NodeJobs:
         await ending
 
     async def _record_end(self, context: _Context) -> None:
-        """Remove a job from the backlog, unless arq will run it again."""
+        """Stop tracking a job that has ended, so that no upgrade waits for it.
+
+        A job that arq will run again is still tracked.
+        """
         headers = context.get(_HEADERS)
         if self._backlog is None or not headers:
             return

@@ -121,10 +121,11 @@ class NodeMiddleware:
             await self._node.stop()
 
     async def _guarded(self, name: str, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle a request at one version, on the slow path for a node in an unusual state.
+        """Handle a request inside `node.guard`, which keeps it at one version from start to end.
 
-        If the node's lease has just expired, the request waits briefly for its renewal. If the node
-        may not serve, the response has the status 503.
+        This is the slow path, used when the node is not serving normally. If the node's lease has
+        just expired, the request waits briefly for its renewal. If the node may not serve, the
+        response has the status 503.
         """
         async with AsyncExitStack() as stack:
             try:

@@ -37,7 +37,9 @@ QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # each job
 
 
 class Backlog:
-    """Keeps track of the open jobs of one queue, so that an upgrade can wait for the old ones.
+    """Tracks the unfinished jobs of one queue, so that an upgrade can wait for older ones.
+
+    A job counts as older if it was sent while its sender behaved as an earlier version.
 
     Args:
         node: A node that has not started.
@@ -74,7 +76,7 @@ class Backlog:
         self._queues.append(read_queues)
 
     async def give_up(self, *, before: str) -> int:
-        """Stop waiting for all jobs and schedules older than `before`, and return their number.
+        """Stop waiting for jobs and schedules of versions older than `before`; return their number.
 
         The backlog forgets them, so call this only when you know that they are lost. An upgrade
         still waits for jobs that are in a queue given to `watch`.

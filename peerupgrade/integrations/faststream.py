@@ -36,8 +36,8 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
 
     Args:
         node: A node that runs as long as the application. Start it in the `lifespan`.
-        backlog: Records the open messages, so that an upgrade can wait for the old ones. The
-            messages of a batch are then sent one by one. By default they are not recorded.
+        backlog: Records the unfinished messages, so that an upgrade can wait for the old ones. The
+            messages of a batch are then sent one by one. By default, no messages are recorded.
 
     Raises:
         ConfigError: This release of FastStream has changed something that the backlog needs.
@@ -51,8 +51,8 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
 def _subscribers_use(name: str) -> bool:
     """Return True if the source code of FastStream's subscribers still contains `name`.
 
-    The integration relies on such undocumented names. The source is searched because no object has
-    them before the subscribers run.
+    The integration relies on such undocumented names. The source is searched because the names
+    cannot be found on any object until the subscribers run.
     """
     try:
         source = getsource(resolve_name("faststream._internal.endpoint.subscriber.usecase"))

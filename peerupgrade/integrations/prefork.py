@@ -31,8 +31,8 @@ _LOCK = "worker.lock"
 def worker_settings(settings: Settings) -> Settings:
     """Return the settings for this worker process, with its own node name and state directory.
 
-    Call it once, in the worker. Ephemeral nodes (those in short-lived containers) need none of
-    this, and get their settings back.
+    Call it once, in the worker. Ephemeral nodes (those in short-lived containers) already have
+    generated names and no state directory, so their settings are returned unchanged.
 
     Args:
         settings: The settings that all workers of this machine have in common. The workers are

@@ -13,8 +13,8 @@ async def waiting_in_list(client: Any, key: str, *, grows_left: bool) -> AsyncIt
     """Yield every message in a Redis list without removing it; some may be yielded twice.
 
     `grows_left` says whether new messages are pushed at the left end. The scan begins with the
-    newest message. If it counted from the other end, each message that a worker takes meanwhile
-    would make it skip another one.
+    newest message. Workers remove messages at the other end, so a scan that counted from there
+    would skip one message for each that is removed meanwhile.
     """
     for first in count(0, _PAGE):
         last = first + _PAGE - 1

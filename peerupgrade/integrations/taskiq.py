@@ -68,8 +68,8 @@ class NodeMiddleware(TaskiqMiddleware):
 
     Args:
         node: A node that is not running.
-        backlog: Records the open jobs, so that an upgrade can wait for the old ones. By default
-            they are not recorded.
+        backlog: Records the unfinished jobs, so that an upgrade can wait for the old ones. By
+            default they are not recorded.
     """
 
     def __init__(self, node: Node, backlog: Backlog | None = None) -> None:
@@ -208,8 +208,8 @@ class NodeMiddleware(TaskiqMiddleware):
     async def post_execute(self, message: TaskiqMessage, result: TaskiqResult[Any]) -> None:
         """Note that a job has ended, so that an upgrade no longer waits for it.
 
-        This ends the operation that kept the job at one version while it ran. A job that was queued
-        again is still tracked as open.
+        This also leaves the `node.guard` block that kept the job at one version. A job that was
+        queued again is still tracked as unfinished.
         """
         stack, headers = self._guards[asyncio.current_task()].pop()
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
@@ -248,7 +248,10 @@ def _require_known_queues(broker: Any) -> None:
 
 
 async def _read_redis_queues(broker: Any) -> QueuedJobs:
-    """Yield the queue and the labels of each job in a broker's queues and in those of its tasks."""
+    """Yield the queue name and the labels of each job that waits in a taskiq-redis broker.
+
+    Both the broker's own queues and the queues that its tasks name are read.
+    """
     named = (task.labels.get("queue_name") for task in broker.get_all_tasks().values())
     queues = {broker.queue_name, *getattr(broker, "additional_streams", ()), *filter(None, named)}
     async with _redis_client(broker) as client:
