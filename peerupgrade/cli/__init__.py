@@ -95,7 +95,7 @@ def _check_version_option(words: Sequence[str]) -> None:
     """Refuse `--version 1.0` after a command, where cyclopts would print peerupgrade's version.
 
     Raises:
-        ConfigError: The hint says how the command takes a version.
+        ConfigError: The option was used in this way. The hint says how to pass the version.
     """
     words = list(takewhile(lambda word: word != "--", words))
     if "--help" in words or "-h" in words:

@@ -16,7 +16,7 @@ class Simulation(Struct, frozen=True):
         events, raises: The total numbers of events, and of rises of the acting version.
         fired: How often each fault happened.
         crash_points: How often a node was made to fail just before or after each kind of action.
-        exercised: How often each invariant could have broken.
+        exercised: How often each invariant was put to the test by a situation that could break it.
         failed: The seeds that broke an invariant.
         never_tried: The faults that never happened and the invariants that were never at risk,
             although there were enough seeds.
@@ -97,7 +97,10 @@ class ChangedKeys(KeyList, frozen=True):
 
 
 class KnownKey(Struct, frozen=True):
-    """A key for the packets between nodes: its id, and whether it encrypts those sent (`seals`)."""
+    """A key that encrypts the packets between nodes.
+
+    `key` is its id, and `seals` says whether outgoing packets are encrypted with this key.
+    """
 
     key: str
     seals: bool

@@ -69,10 +69,10 @@ async def start(
 ) -> int:
     """Lower the acting version on every node.
 
-    It is refused if `downgrade plan` finds a reason. The installed software does not
-    change; `peerupgrade rollback` replaces it, too. The acting version is held
-    afterwards, because it would rise again: install older software, or release the
-    hold with `peerupgrade release`.
+    The command is refused if `downgrade plan` finds an obstacle. The installed software does not
+    change; to replace that too, use `peerupgrade rollback`. Afterwards the acting version is held
+    back, because it would otherwise rise again. Install older software, or let the version rise
+    with `peerupgrade release`.
 
     With --wait the exit code is 0 once every node operates at the version, and 5 if
     the master refused it; `peerupgrade history` shows the reason.

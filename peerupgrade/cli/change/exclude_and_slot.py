@@ -31,9 +31,8 @@ async def exclude(
 ) -> None:
     """Remove members that will not return, so that the upgrade can finish.
 
-    The process of each must have stopped, or it could continue to operate at the old
-    version. A member with a lease stops by itself; for any other one, confirm that
-    it has stopped.
+    Each member's process must have stopped, or it could keep behaving as the old version. A member
+    with a lease stops by itself. For any other member, confirm that it has stopped.
 
     Examples:
         peerupgrade exclude n3 --confirm-stopped --reason "its disk is broken"
@@ -65,7 +64,7 @@ async def take_slot(
 
     This keeps two scripts from taking down two nodes at the same time. The permission, called a
     slot, lasts until it is returned. If the same operator asks again, it is granted again. Nodes
-    that are down for other reasons count towards the budget.
+    that are down for other reasons count towards --budget.
 
     Examples:
         peerupgrade slot take n3 --wait
@@ -92,8 +91,8 @@ async def return_slot(
 ) -> None:
     """Return the slot of a node: the permission to take it down.
 
-    This is refused until the node, or the program that its agent checks, was down and
-    is up again.
+    Without --unused or --gone, this is refused until the node, or the program that its agent
+    checks, has been down and is up again.
 
     Examples:
         peerupgrade slot return n3 --wait

@@ -52,6 +52,8 @@ async def start(
 async def status(*, file: _File = _DEFAULT, output: Output = "table") -> int:
     """Show every cluster of a fleet on one line.
 
+    A fleet is a list of clusters in a TOML file, which `fleet start` upgrades in turn.
+
     Examples:
         peerupgrade fleet status --file fleet.toml
     """

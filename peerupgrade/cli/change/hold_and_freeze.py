@@ -41,7 +41,8 @@ async def hold(
     """Hold back the acting version; software can still be installed.
 
     The acting version does not rise until `peerupgrade release`, or until the time given with --for
-    is over. The command succeeds only once no failover of the store can lose this order.
+    is over. The command succeeds only once the order is stored so safely that a failover of the
+    store cannot lose it.
 
     Examples:
         peerupgrade hold --reason "month-end closing" --for 2h
@@ -73,8 +74,8 @@ async def end_bake(*, reason: NotedReason = "", by: By = None, target: Target = 
     """End the bake time, so that the next version becomes active now.
 
     The bake time (the setting bake_s) is how long all nodes must run a new release before the
-    acting version rises. `peerupgrade status` shows how much is left. The previous release can no
-    longer be deployed afterwards.
+    acting version rises. `peerupgrade status` shows how much is left. Once the version has risen,
+    the previous release can no longer be deployed.
 
     Examples:
         peerupgrade bake end --reason "the release is fine"
@@ -90,9 +91,9 @@ async def add_freeze(
 ) -> None:
     """Upgrade nothing in a period.
 
-    No rollout takes a node down in it, and the acting version does not rise. Node upgrades
-    that have begun are finished, and rollbacks are always possible. A period that ends on a
-    date includes that day. It is in UTC, unless a time zone follows.
+    During this period, called a freeze, no rollout takes a node down, and the acting version does
+    not rise. Node upgrades that have begun are finished, and rollbacks are always possible. A
+    period that ends on a date includes that day. Times are in UTC, unless a time zone follows.
 
     Examples:
         peerupgrade freeze add 2026-12-20..2027-01-04 --reason holidays

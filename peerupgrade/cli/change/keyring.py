@@ -43,6 +43,8 @@ _Name = Annotated[str, Parameter(help="Id of the key, as shown by `keyring list`
 def keygen() -> None:
     """Print a new gossip key.
 
+    Such a key encrypts the packets that nodes send to each other directly (gossip).
+
     Examples:
         (umask 077; peerupgrade keygen > new.key)
     """
@@ -52,6 +54,8 @@ def keygen() -> None:
 @command("keyring list", prints="cli.outputs:KeyList")
 def list_(*, place: KeyringOptions) -> None:
     """List the ids of the keys; the keys themselves are never shown.
+
+    The keys encrypt the packets that nodes send to each other directly (gossip).
 
     Examples:
         peerupgrade keyring list --keyring gossip.keys
@@ -110,6 +114,8 @@ def use(key: _Name, /, *, place: KeyringOptions) -> None:
 @command("keyring remove", prints="cli.outputs:ChangedKeys")
 def remove(key: _Name, /, *, place: KeyringOptions) -> None:
     """Remove a key, once no node encrypts with it.
+
+    The keys encrypt the packets that nodes send to each other directly (gossip).
 
     Examples:
         peerupgrade keyring remove 1a2b3c4d --keyring gossip.keys

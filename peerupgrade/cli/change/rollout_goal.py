@@ -21,7 +21,7 @@ _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by thems
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What a command with `--wait` waits for: the end of one rollout, in a given direction.
+    """What a command with `--wait` waits for: that one rollout completes, or is rolled back.
 
     Attributes:
         rollout_id: The id of the rollout, or "" if the cluster has never had one.

@@ -23,6 +23,9 @@ _Key = Annotated[str, Parameter(help="Key of one record.", show_default="all par
 async def show(*, target: Target = DEFAULT) -> None:
     """Show every collection: its records, their format and the time left.
 
+    A collection is a named set of shared data. The time left is an estimate of how long its
+    conversion to a new format will take.
+
     Examples:
         peerupgrade data show
     """

@@ -165,7 +165,7 @@ class Control(Target):
         *,
         prepare_only: bool = False,
     ) -> int | None:
-        """With `--wait`, follow the existing rollout if a refused command asked for the same one.
+        """Follow a rollout that a command with `--wait` tried to start a second time.
 
         This lets a pipeline repeat a command such as `upgrade start --wait`, although the cluster
         refuses to start the same rollout twice. `rule` is the id of the reason for the refusal.
@@ -219,16 +219,16 @@ async def start(
 ) -> int:
     """Upgrade every node to a version, one after the other.
 
-    Each node runs these steps: prepare, drain, install, restart, verify and undrain. Its
-    settings define them: see `peerupgrade node --help`. Without an install command,
-    the rollout waits until an operator has installed the version. If a step fails,
-    the rollout pauses. The master is upgraded after all other nodes, and hands over
-    first; only nodes with the label upgrade=last come later.
+    Each node runs these steps: prepare, drain, install, restart, verify and undrain. The node's
+    settings define the steps: see `peerupgrade node --help`. Without an install command, the
+    rollout waits until an operator has installed the version. If a step fails, the rollout pauses.
+    The master is upgraded after all other nodes, and first hands its role to another node; only
+    nodes with the label upgrade=last come later.
 
-    With --wait the exit code is 0 once the nodes have the version, and have switched
-    to it unless a hold, a freeze or a skipped node prevents that. It is 5 if the
-    rollout pauses, is aborted or rolled back, leaves out every node, or outlasts
-    --timeout. If the same rollout is running or done, the command waits for that one.
+    With --wait the exit code is 0 once the nodes have the version, and have switched to it unless
+    `peerupgrade hold`, `peerupgrade freeze` or a skipped node prevents that. It is 5 if the rollout
+    pauses, is aborted or rolled back, leaves out every node, or outlasts --timeout. If the same
+    rollout is running or done, the command waits for that rollout instead of starting another.
 
     Examples:
         peerupgrade upgrade plan 2.0
@@ -302,6 +302,8 @@ async def change(
     target: Target = DEFAULT,
 ) -> None:
     """Change the strategy of the rollout; options that are not given stay as set.
+
+    The strategy consists of options such as how many nodes may be down at the same time.
 
     Examples:
         peerupgrade upgrade change --budget 2 --soak 30s
@@ -380,7 +382,7 @@ async def retry(
 ) -> int:
     """Retry the failed or interrupted step on some nodes.
 
-    If the rollout has left a node out because of it, the node is upgraded after all.
+    If the rollout has left a node out because of that failure, the node is upgraded after all.
 
     Examples:
         peerupgrade upgrade retry n2
@@ -440,10 +442,10 @@ async def abort(
 ) -> int:
     """End the rollout; nodes that are down come back.
 
-    Every node keeps its installed version. With --rollback, each upgraded node is
-    drained again and gets its previous version back, the last one first. A rollback
-    can also follow an abort or the end of the rollout, until the acting version has
-    risen. If every node has got the new version, an abort holds the acting version.
+    Every node keeps its installed version. With --rollback, each upgraded node is drained again and
+    gets its previous version back, in reverse order. A rollback can also follow an abort or the end
+    of the rollout, until the acting version has risen. If every node has got the new version, an
+    abort also keeps the acting version from rising.
 
     Examples:
         peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
@@ -464,7 +466,10 @@ async def abort(
 async def _wait_for(
     goal: Goal, target: Target, client: Client, upgrade: Upgrade, timeout: timedelta | None
 ) -> int:
-    """Print a rollout's progress until it meets or misses the goal; return the exit code."""
+    """Print a rollout's progress until it has succeeded or failed; return the exit code.
+
+    `goal` says which rollout to follow, and whether a rollback counts as success.
+    """
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
     try:
         async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
@@ -533,7 +538,10 @@ async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
 
 
 def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
-    """Print a table of a rollout's nodes, shortening notes that a blocker below repeats."""
+    """Print a table of the nodes of a rollout.
+
+    A long error is replaced by "see below" if the list of problems under the table also shows it.
+    """
     told = {blocker.subject: blocker.evidence for blocker in upgrade.blockers if blocker.subject}
 
     def note_on(member: RolloutMember) -> str:

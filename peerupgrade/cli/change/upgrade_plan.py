@@ -55,9 +55,9 @@ async def plan(
     """Show what an upgrade would do and what blocks it; changes nothing.
 
     The options are those of `upgrade start`. The plan shows the order and batches of the nodes, the
-    next window, blockers, hooks, and the estimated duration. If the answering node can convert
-    shared data, it converts a sample as a trial. Exit code: 0 if the upgrade can start, 5 if
-    something blocks it.
+    next time window for upgrades, what blocks the upgrade, the functions that run once (such as
+    migrations), and the estimated duration. If the answering node can convert shared data, it
+    converts a sample as a trial. Exit code: 0 if the upgrade can start, 5 if something blocks it.
 
     A batch contains the nodes that are down together if all node upgrades take
     equally long. In practice the next node starts as soon as one is back.
@@ -90,7 +90,11 @@ def _print_plan(plan: UpgradePlan) -> None:
 
 
 def _print_order(plan: UpgradePlan) -> None:
-    """Print a table of the nodes in upgrade order, with each batch's start at its first node."""
+    """Print a table of the nodes in the order in which they would be upgraded.
+
+    Nodes that are down together form a batch. The row of each batch's first node shows when the
+    batch starts.
+    """
     notes, starts, batch_of = dict[str, str](), dict[str, str](), dict[str, int]()
     for number, batch in enumerate(plan.batches, 1):
         batch_of |= dict.fromkeys(batch.nodes, number)

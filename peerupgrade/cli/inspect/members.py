@@ -24,9 +24,9 @@ async def members(*, target: Target = DEFAULT) -> None:
     OPERATING is the version that the member behaves as. LOWEST is the oldest version
     that its software supports (the setting lowest_supported).
 
-    If the store is unreachable, the data comes from gossip, with a note. A node
-    that gossips but is not a member is "not registered". The gossip state "unknown"
-    means that the member does not gossip with the answering node.
+    If the store is unreachable, a note says so, and the data comes from gossip: the packets that
+    nodes send to each other directly. A node that gossips but is not a member is "not registered".
+    The gossip state "unknown" means that the member does not gossip with the answering node.
 
     Examples:
         peerupgrade members
@@ -72,7 +72,7 @@ async def members(*, target: Target = DEFAULT) -> None:
 
 
 def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:
-    """Describe the state of a member, and its duration unless it serves."""
+    """Describe the state of a member and, unless it is "serving", how long it has lasted."""
     if isinstance(member, Member) and member.registered is False:
         return "not registered"
     state = plain(member.state)
@@ -90,8 +90,9 @@ def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:
 async def topology(*, target: Target = DEFAULT) -> None:
     """Show the nodes by zone, with their reachability and latency.
 
-    All values come from the gossip of the answering node and need no store. LAST SEEN
-    is the time since the last packet of a node, RTT MS the round-trip time to it.
+    All values come from the packets that the answering node exchanges directly with other nodes
+    (gossip), and need no store. LAST SEEN is the time since the last packet of a node, RTT MS the
+    round-trip time to it.
 
     Examples:
         peerupgrade topology
@@ -119,7 +120,7 @@ async def topology(*, target: Target = DEFAULT) -> None:
 
 
 def _reachability(node: Reachability) -> tuple[object, ...]:
-    """Return a node's table cells for gossip state, last contact, round trip and address."""
+    """Return the table cells about a node: reachability, last contact, round trip and address."""
     return (
         node.gossip_state,
         None if node.last_contact_s is None else span(node.last_contact_s),

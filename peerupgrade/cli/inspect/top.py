@@ -255,7 +255,10 @@ def _progress(part: RolloutMember | None, now_ms: int | None) -> Text:
 
 
 def _table(rows: Sequence[_Row], count: int) -> Table:
-    """Build the table of members with at most `count` rows, omitting serving members first."""
+    """Build the table of members, with at most `count` rows.
+
+    If not all members fit, those that serve and are not being upgraded are left out first.
+    """
     shown: Iterable[_Row] = rows
     left = len(rows) - count
     if left > 0:

@@ -85,7 +85,7 @@ class ChangedStrategy(ChosenStrategy):
 
 
 def warn_of_zones(*times: str) -> None:
-    """Print a hint for each time specification whose time zone may not be the intended one."""
+    """Print a hint for each period or time window whose time zone the user may not have meant."""
     for hint in dict.fromkeys(map(zone_hint, times)):
         if hint:
             print_message(hint)

@@ -112,7 +112,7 @@ async def next_poll() -> None:
 
 @dataclass(frozen=True, slots=True)
 class ChosenNode:
-    """A client for the node that a command asks, and its cluster's name, or "" if unknown."""
+    """The node that a command asks: a client for it, and its cluster's name ("" if unknown)."""
 
     client: Client
     cluster: str = ""
@@ -126,7 +126,7 @@ def connect(target: AskedNode) -> Client:
 def choose(target: AskedNode) -> ChosenNode:
     """Choose the node that a command asks, and return a client with that node's token.
 
-    The token is never an option, which every user of the machine could see.
+    The token cannot be given as an option, because every user of the machine could see it there.
 
     Raises:
         UnavailableError: No node of this user runs on this machine.

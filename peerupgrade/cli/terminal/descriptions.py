@@ -97,7 +97,10 @@ def progress_bar(share: float | None) -> str:
 
 
 def strategy_text(strategy: Strategy, failed: int = 0) -> str:
-    """Describe a rollout's strategy in words; `failed` nodes count against tolerated failures."""
+    """Describe a rollout's options in words, such as how many nodes may be down at once.
+
+    `failed` is the number of nodes that have failed so far.
+    """
     return ", ".join(_options(strategy, failed))
 
 

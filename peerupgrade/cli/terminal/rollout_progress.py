@@ -109,10 +109,10 @@ def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
 
 
 class Delays:
-    """Finds the lasting reasons why a rollout waits (blockers), for `--wait` to print.
+    """Finds out which reasons for a rollout's waiting persist, so that `--wait` can print them.
 
-    Urgent blockers always count. Others, such as a period without upgrades, count only while no
-    node is being upgraded.
+    Urgent reasons always count. Others, such as a period without upgrades, count only while no node
+    is being upgraded.
     """
 
     def __init__(self) -> None:
@@ -120,9 +120,10 @@ class Delays:
         self._reports: dict[tuple[str, tuple[str, ...]], int] = {}
 
     def lasting(self, upgrade: Upgrade) -> list[str]:
-        """Return a line for each reason why the rollout waits that has just proved to last.
+        """Return a line for each newly confirmed reason why the rollout is waiting.
 
-        A reason is returned only once, when two polls in a row have shown it.
+        A reason is confirmed when two polls in a row have shown it, and is returned only at that
+        moment.
         """
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
@@ -154,7 +155,7 @@ def is_busy(member: RolloutMember) -> bool:
 
 
 def step_text(member: RolloutMember) -> str:
-    """Describe the current step of a node upgrade, with its state unless it runs."""
+    """Describe a node's current upgrade step, adding the step's state unless that is "running"."""
     if member.step is None:
         return "is next"
     if (member.step, member.step_state) == ("prepare", "ended"):

@@ -31,7 +31,7 @@ def print_value(value: object) -> None:
 
 
 def print_message(text: str) -> None:
-    """Print a message to stderr, apart from the data."""
+    """Print a message for the user to stderr, so that it does not mix with the data on stdout."""
     print(f"peerupgrade: {plain(text)}", file=sys.stderr)
 
 

@@ -44,10 +44,9 @@ def explore(
 ) -> int:
     """Explore every order of events in small clusters and check every invariant.
 
-    Two or three nodes of the real core are upgraded in every possible order while a
-    bounded number of faults occurs: crashes, pauses, a store that loses its last
-    writes. A violation is reported as the shortest path to it. The larger clusters
-    take several minutes each.
+    Two or three nodes with the real decision logic are upgraded in every possible order while a
+    bounded number of faults occurs: crashes, pauses, a store that loses its last writes. A
+    violation is reported as the shortest path to it. The larger clusters take several minutes each.
 
     Examples:
         peerupgrade explore --world "in place"

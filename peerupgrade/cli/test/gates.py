@@ -48,9 +48,9 @@ def gates(
     """Find the places in a Python program that depend on the acting version.
 
     These are calls of is_active, on_acting, before, migration, and the format of a collection. Exit
-    code: 0, or 5 if a call has a problem. Its version may be so old that no node can have an older
-    one, newer than the installed one, or misspelt. Or the program may ask only once, and so miss
-    the switch.
+    code: 0, or 5 if a call has a problem. It is a problem if the call's version is misspelt, newer
+    than the installed version, or so old that every node must have it. It is also a problem if the
+    program asks only once, and so would miss the switch.
 
     Examples:
         peerupgrade gates src --installed 2.0 --lowest-supported 1.0

@@ -46,9 +46,9 @@ def sim(
 ) -> int:
     """Simulate upgrades under every kind of fault and check every invariant.
 
-    The real core runs in virtual time. A seed determines every fault, delay and lost
-    message. If a seed fails, the output has the command that reproduces it, and the
-    events of the smallest case that still breaks the same invariant.
+    The real decision logic of the nodes runs in virtual time. A seed determines every fault, delay
+    and lost message. If a seed fails, the output has the command that reproduces it, and the events
+    of the smallest case that still breaks the same invariant.
 
     Examples:
         peerupgrade sim --seeds 200
