@@ -143,7 +143,7 @@ class NodeCore:
             self.gossip = Gossip(self.gossiping, self.rng, self.timers)
             self.master.unreachable = partial(unreachable, self.gossip)
             self.master.failed = partial(failed, self.gossip)
-            self.judgement.others = self._older_nodes
+            self.judgement.others = self._nodes_of_other_releases
 
     def handle(self, now: float, event: Input) -> list[Effect]:
         """Handle one input, and return the effects in the order in which to carry them out.
@@ -198,7 +198,7 @@ class NodeCore:
         prober.timers = timers
         return clone
 
-    def _older_nodes(self) -> list[str]:
+    def _nodes_of_other_releases(self) -> list[str]:
         """Return the names of reachable nodes whose installed version differs from this node's."""
         assert self.gossip is not None
         installed = str(self.membership.config.installed)
