@@ -79,8 +79,8 @@ class HookState(Struct, frozen=True):
 def command_hook_name(phase: HookPhase, downgrades: int) -> str:
     """Return the name under which the store records an agent's once-per-upgrade command.
 
-    The name contains the number of downgrades so far, so that the command runs again after each
-    downgrade.
+    `downgrades` is how often the acting version has been lowered. It is part of the name, so that
+    the command runs again after each downgrade.
     """
     return f"{phase.command} #{downgrades + 1}"
 

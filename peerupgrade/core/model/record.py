@@ -200,7 +200,10 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def acting_order(self) -> tuple[int, str]:
-        """A key that grows with every change of the acting version, even with a downgrade."""
+        """A key that grows with every change of the acting version, even with a downgrade.
+
+        It is a pair: the number of downgrades so far, and the sort key of the acting version.
+        """
         return (self.downgrades, self.acting.key if self.acting is not None else "")
 
     @property
@@ -346,8 +349,9 @@ if TYPE_CHECKING:
         """The record of a cluster that has chosen its first acting version.
 
         Four versions are set in it: `acting`; `floor`, the oldest release that may join;
-        `prepared`, up to which the run-once functions that precede a rise have run; and `data`, the
-        oldest version whose formats shared data may have.
+        `prepared`, the newest version whose `before` hooks (functions that run once, before the
+        acting version rises) have succeeded; and `data`, the oldest version whose formats shared
+        data may have.
 
         The master sets them in one commit, and they never become None again. Only the type checker
         tells this class from `ClusterRecord`, so `has_formed` narrows a record without copying it.

@@ -287,7 +287,10 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         return f"have {self.version}"
 
     def count_text(self, number: int, noun: str) -> str:
-        """Say how many nodes or members the rollout has finished, as in "1 node has 2.0"."""
+        """Say how many nodes or members the rollout has finished, as in "1 node has 2.0".
+
+        `number` is the count, and `noun` is the singular word to use, such as "node" or "member".
+        """
         if number != 1:
             return f"{number} {noun}s {self.mark}"
         if self.kind.keeps_versions:
@@ -368,7 +371,10 @@ class EndedRollout(Struct, frozen=True):
 
     @classmethod
     def of(cls, rollout: Rollout, now_ms: int, *, all_left_out: bool) -> EndedRollout:
-        """Summarize a rollout that ends now, for the cluster record."""
+        """Summarize a rollout that ends now, for the cluster record.
+
+        `all_left_out` says that every member that it was to change was skipped, or has failed.
+        """
         shared = set(cls.__struct_fields__) & set(Rollout.__struct_fields__)
         kept = {name: getattr(rollout, name) for name in shared}
         return cls(**kept, ended_at_ms=now_ms, all_left_out=all_left_out)

@@ -98,7 +98,11 @@ class RolloutPhase(StrEnum):
 
 
 def derive_kind(task: str, *, downgrade: bool, prepare_only: bool) -> RolloutKind:
-    """Return the kind of a rollout, such as upgrade or restart, from its stored flags."""
+    """Return the kind of a rollout, such as upgrade or restart, from its stored flags.
+
+    `task` is what every node runs instead of an installation, such as `restart`, or "" if a release
+    is installed. `prepare_only` says that the nodes only get the release ready, as by a download.
+    """
     if task:
         return RolloutKind.RESTART if task == RESTART else RolloutKind.TASK
     if downgrade:
@@ -109,7 +113,12 @@ def derive_kind(task: str, *, downgrade: bool, prepare_only: bool) -> RolloutKin
 def derive_phase(
     *, aborted: bool, rollback: bool, on_probation: bool = False, lowers_later: bool = False
 ) -> RolloutPhase:
-    """Return the phase of a rollout, such as running or aborted, from its stored flags."""
+    """Return the phase of a rollout, such as running or aborted, from its stored flags.
+
+    `on_probation` says that the new version's behaviour is on, but can still be taken back.
+    `lowers_later` says that a downgrade is waiting for the members to get the older release ready
+    before it lowers the acting version.
+    """
     if aborted:
         return RolloutPhase.ABORTED
     if rollback:

@@ -61,7 +61,10 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @cached_property
     def kept(self) -> dict[object, Any]:
-        """The cache of grouped members, which this snapshot shares with its updated copies."""
+        """A cache of which members meet which conditions, shared with this snapshot's copies.
+
+        `core/model/groups.py` fills it, so that only changed members need to be examined again.
+        """
         return {}
 
     def updated(self, **changes: Any) -> Self:

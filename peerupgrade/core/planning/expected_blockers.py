@@ -168,7 +168,7 @@ def plan_blockers(
 
 
 def _is_resolved_by_plan(snapshot: Snapshot, version: Version, blocker: Blocker) -> bool:
-    """True if carrying out the plan removes the blocker."""
+    """True if an upgrade to `version` would remove this present blocker of the cluster."""
     if blocker.code is older_version.code:
         return True  # the member is upgraded
     member = snapshot.members.get(blocker.subject)

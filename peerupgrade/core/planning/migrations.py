@@ -89,7 +89,10 @@ def planned_conversions(snapshot: Snapshot, request: PlanRequest) -> tuple[Plann
 def _estimate_by_last_conversion(
     collection: CollectionProgress, record: ClusterRecord
 ) -> float | None:
-    """Estimate how long a collection takes to convert, from the current or last conversion."""
+    """Estimate how long a collection takes to convert, from the current or last conversion.
+
+    The result is in seconds, or None if no conversion gives a speed to estimate from.
+    """
     if not collection.left:
         return 0.0
     if record.data != record.acting:

@@ -274,7 +274,12 @@ def _continue_downgrade(
 def _continue_repartition(
     snapshot: Snapshot, record: ClusterRecord, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Return the master's next decision in a change of the number of partitions (R39)."""
+    """Return the master's next decision in a change of the number of partitions (R39).
+
+    The partitions are those of the shared data. The decisions stop all writes, allow them again in
+    the new partitions, and end the change once all documents have moved. The result is None while
+    the master must wait.
+    """
     if record.is_moving:
         if not knowledge.moved:  # mutant: R39 complete
             return None

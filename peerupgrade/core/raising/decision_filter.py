@@ -81,7 +81,8 @@ def answering_members(
 def still_awaited(awaited: frozenset[str] | None, reported: Iterable[str]) -> frozenset[str] | None:
     """Return the members that the master still waits for after some have reported.
 
-    The result is None after the last one, which means that the master should decide again.
+    The result is None after the last one, which means that the master should decide again. If
+    `awaited` is already None, or is empty because the master is idle, it is returned unchanged.
     """
     return (awaited.difference(reported) or None) if awaited else awaited
 

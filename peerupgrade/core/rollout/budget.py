@@ -96,7 +96,8 @@ def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
 def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members a rollout may upgrade before its canary pause.
 
-    That is the pause after the first few nodes. Without one, the result is the size of the cluster.
+    That is the pause after the first few nodes. If the rollout has no such pause, the result is the
+    size of the cluster.
     """
     canary = rollout.strategy.canary
     # mutant: turn first

@@ -118,8 +118,9 @@ def changes_of(strategy: Strategy) -> Changes:
 def check_has_effect(rollout: Rollout, changes: Changes) -> None:
     """Refuse options that make sense only for a newer release, if the rollout installs none.
 
-    These are the waiting times before the acting version rises, and the reaction to an unhealthy
-    node. The refusal is a `RefusedError`.
+    `changes` has the options that an operator wants to set. The refused ones are the waiting times
+    before the acting version rises, and the reaction to an unhealthy node. The refusal is a
+    `RefusedError`.
     """
     if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
         raise RefusedError(

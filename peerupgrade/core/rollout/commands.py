@@ -265,7 +265,10 @@ def _as_rollback(
 
 
 def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
-    """Suggest a rollback if the last rollout has left its version on only some nodes."""
+    """Suggest a rollback if the last rollout has changed nodes that could be rolled back.
+
+    The text is appended to the hint of a refusal. It is "" if there are no such nodes.
+    """
     last = record.rollout_end
     if last is None:
         return ""
@@ -342,7 +345,9 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
 def _candidate_hint(newer: Version, version: Version) -> str:
     """Return a hint if a release candidate such as 2.0-rc1 counts as newer than its release.
 
-    That happens in Debian's order, which needs 2.0~rc1.
+    That happens in Debian's order, which needs 2.0~rc1. `version` is what an operator has asked
+    for, and `newer` is the cluster's version, which sorts above it. The result is "" unless `newer`
+    is a pre-release of `version`.
     """
     suffix = newer.text.removeprefix(version.text)
     if suffix == newer.text or not suffix.lstrip("-").startswith(("rc", "beta", "alpha")):

@@ -30,7 +30,8 @@ from peerupgrade.core.rollout.timing import is_baking
 def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return the decision that ends a rollout or its current phase; None if it is too early.
 
-    Call it only while no node upgrade is in progress.
+    The phases include getting the release ready, upgrading the nodes, and rolling them back. Call
+    this only while no node upgrade is in progress.
     """
     record = snapshot.record
     match rollout.phase:

@@ -85,7 +85,11 @@ class Judgement:
         return [MeasureChecks(self._call, self.membership.config.id, tuple(others))]
 
     def measured(self, now: float, call: int, samples: Mapping[str, Sample]) -> list[Effect]:
-        """Add one sample of each check, and update the program's health from the results."""
+        """Add one sample of each check, and update the program's health from the results.
+
+        `samples` has the new measurements, such as an error rate, by the name of their check.
+        `call` is the number of the request to measure; results of earlier requests are ignored.
+        """
         if call != self._call or not self._turn:
             return []
         self._samples = {

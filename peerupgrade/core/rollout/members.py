@@ -160,7 +160,10 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
 
 
 def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
-    """True if a member's latest upgrade or task was ordered by this rollout."""
+    """True if a member's latest upgrade or task was ordered by this rollout.
+
+    `progress` is what the member has reported about that upgrade or task; None if it has had none.
+    """
     if progress is None or rollout.kind.keeps_versions:
         return _is_in(rollout, progress)
     return version_replaced(rollout, progress) is not None

@@ -60,7 +60,11 @@ class NodePreparation:
     def ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Report to the store whether this node has got a release ready, as by a download."""
+        """Report to the store whether this node has got a release ready, as by a download.
+
+        This is called when the step that `order` started has ended, and `note` is the step's
+        output. The result of an order that is no longer running is ignored.
+        """
         if order != self.running:
             return []
         self.running, note = None, short_note(note)

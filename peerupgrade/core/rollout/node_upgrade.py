@@ -105,7 +105,8 @@ class NodeUpgrade:
         """Run the failed step of this node's upgrade again.
 
         If the step failed because the right release is not installed, the node goes back far enough
-        to repeat the installation.
+        to repeat the installation. `turn` is the master's order, which has the number of the new
+        attempt.
         """
         step = progress.step
         if step is TurnStep.VERIFY and not self._is_installed(progress):
@@ -301,7 +302,11 @@ class NodeUpgrade:
         return below and membership.member_state is MembershipState.STANDBY
 
     def _undrain(self, now: float, drained: TurnProgress) -> list[Effect]:
-        """Undrain a node that stayed drained after its upgrade, and retry with growing pauses."""
+        """Let a node that stayed drained after its upgrade get work again, once it is healthy.
+
+        This begins the undrain step, and repeats a failed one with growing pauses. `drained` is the
+        saved progress of that upgrade.
+        """
         if self.membership.operating is None or not is_healthy(self.membership.health):
             return []
         failed = drained.step is TurnStep.UNDRAIN
@@ -443,7 +448,10 @@ class NodeUpgrade:
         return [self.prober.timers.set(Timer.TURN, at_s)]
 
     def step_waits(self, order: TurnStepOrder, reason: str) -> list[Effect]:
-        """Report what the running step of this node's upgrade waits for, so operators see it."""
+        """Report what the running step of this node's upgrade waits for, so operators see it.
+
+        `reason` is "" once the step continues. Nothing happens unless `order` is the running step.
+        """
         progress, note = self.membership.disk.newest.turn_progress, short_note(reason)
         if order != self.running or progress is None or progress.note == note:
             return []
@@ -457,7 +465,8 @@ class NodeUpgrade:
         """Handle the result of a step of this node's upgrade, such as drain or install.
 
         The result can also come from a check of whether an interrupted step had already been
-        carried out.
+        carried out. `note` is the step's output. Nothing happens unless `order` is the running
+        step.
         """
         if order != self.running:
             return []

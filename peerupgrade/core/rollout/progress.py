@@ -73,8 +73,8 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
 def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> float | None:
     """Estimate how many seconds the rollout still needs.
 
-    Pauses and waits for a maintenance window are not included. The result is None before the first
-    node upgrade has ended.
+    `waiting` is the number of members whose upgrade has not begun. Pauses and waits for a
+    maintenance window are not included. The result is None before the first node upgrade has ended.
     """
     if (waiting or rollout.turns) and not rollout.turns_done:
         return None

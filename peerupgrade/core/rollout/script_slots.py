@@ -59,7 +59,7 @@ def with_budget_left(
 def _reasons_for_being_down(
     snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
 ) -> dict[str, str]:
-    """Return why each member counts as down, in words that follow its name."""
+    """Return the reason for each member that counts as down, such as "is unreachable", by name."""
     reasons = {}
     for name, member in snapshot.members.items():
         service = service_of(record, member)

@@ -186,7 +186,12 @@ def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
 def _handle_failure(
     snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, now_ms: int
 ) -> Decision | None:
-    """Handle a failed node upgrade: roll back, leave the node out if allowed, or pause."""
+    """Return the master's decision about a failed node upgrade: roll back, skip or pause.
+
+    `turn` is the master's order for that upgrade. The node is skipped only if the rollout's options
+    tolerate the failure. The result is None if the rollout would have to pause, but is paused
+    already.
+    """
     record, member = snapshot.record, snapshot.members[turn.node]
     why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
     progress = turn_progress(member, turn)
@@ -242,6 +247,7 @@ def _roll_back(
 
     The rollout's option `on_unhealthy` chooses between the two. The result is None if that option
     asks for a pause instead, or if no rollback is possible, as after the acting version has risen.
+    `why` describes the failure, for the cluster's history.
     """
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
     if not rollout.kind.can_be_rolled_back:

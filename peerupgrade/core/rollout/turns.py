@@ -27,7 +27,10 @@ def short_note(text: str) -> str:
 
 
 def step_event(step: TurnStep, outcome: StepOutcome, note: str) -> Emit:
-    """Return the log event for a step of a node upgrade that has ended or was checked."""
+    """Return the log event for the result of a step of a node upgrade; `note` is its output.
+
+    The result can also come from a check of whether an interrupted step had been carried out.
+    """
     detail = f"{step} {outcome}" + (f": {note}" if note else "")
     return Emit(EventName.STEP, detail, explained(f"The step {step} {_OUTCOMES[outcome]}", note))
 
@@ -41,7 +44,11 @@ def turn_progress(member: Member | None, turn: Turn) -> TurnProgress | None:
 
 
 def installs_version(turn: Turn, member: Member | None) -> Version | None:
-    """Return the version that a node upgrade installs; None if the member keeps its own."""
+    """Return the version that a node upgrade installs; None if the member keeps its own.
+
+    The member keeps its version in a task, such as a restart, and if the upgrade was given up
+    without a rollback. If it was given up with a rollback, the result is the version to restore.
+    """
     if turn.task:
         return None
     if not turn.abandoned:
