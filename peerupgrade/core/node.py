@@ -209,7 +209,11 @@ class NodeCore:
         ]
 
     def _reconcile_mastership(self, now: float, durable: bool) -> list[Effect]:
-        """Let the node stand for election if it may, and start or stop its work as master."""
+        """Let the node stand for election if it may, and start or stop its work as master.
+
+        `durable` matters only if the node has just become master. It says whether the store's
+        replicas have confirmed the write that made it master.
+        """
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""

@@ -120,7 +120,11 @@ class Detector:
         return probe.target, Verdict.SUSPECT
 
     def probe_answered(self, now: float, target: str, sequence: int) -> None:
-        """Note that a node has answered the current ping, and update its round-trip time."""
+        """Note that a node has answered the current ping, and update its round-trip time.
+
+        The answer is ignored unless `target` and the number `sequence` are those of the current
+        ping.
+        """
         probe = self._probe
         if probe is None or (probe.target, probe.sequence) != (target, sequence):
             return

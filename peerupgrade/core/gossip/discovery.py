@@ -52,7 +52,11 @@ class Discovery:
         return [CallStore(Requester.GOSSIP, FindSeeds(node_id, rng.getrandbits(32)), 0)]
 
     def found_addresses(self, now: float, reply: Reply) -> tuple[str, ...]:
-        """Return the gossip addresses to try: the configured ones, and those from the store."""
+        """Return the gossip addresses to try: the configured ones, and those from the store.
+
+        `reply` is the store's answer to the request for other members' addresses. The search ends
+        if neither source has any, because nodes that join later will find this one.
+        """
         seeds = reply.addresses if isinstance(reply, SeedsFound) else None
         if seeds == () and not self.join:
             self._is_searching = False  # nodes that join later will find this one
@@ -66,10 +70,14 @@ class Discovery:
         known: Collection[str],
         unverified_since_ms: int,
     ) -> tuple[dict[str, str], list[Member]]:
-        """Find the store's members that gossip does not know, at most every few seconds.
+        """Find the store's members that are not among the nodes `known` to gossip.
 
         The result is a pair. First come the gossip addresses of these members, by name. Second come
-        the serving ones among them that were contacted last time, and have not answered.
+        the serving ones among them that were contacted last time, and have not answered. Both are
+        empty if the last search was too recent.
+
+        A member is ignored if its entry is older than `unverified_since_ms`, when the store was
+        last found to have restarted or been replaced. Its address may belong to another cluster.
         """
         if now < self._introduce_not_before_s:
             return {}, []

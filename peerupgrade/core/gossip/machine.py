@@ -301,7 +301,9 @@ class Gossip:
     ) -> list[Effect]:
         """Contact some members that the store lists, but that this node does not know by gossip.
 
-        Only the master does this, with the members from its copy of the store's state.
+        Only the master does this, with the members from its copy of the store's state. A member is
+        ignored if its entry is older than `unverified_since_ms`, when the store was last found to
+        have restarted or been replaced. Its address may belong to another cluster.
         """
         if self.me is None:
             return []
@@ -383,9 +385,9 @@ class Gossip:
     def _synchronize(self, now: float, packet: Ping | Ack, address: str) -> list[Effect]:
         """Compare a packet's summary of its sender's knowledge with ours, and fix differences.
 
-        The sender gets the cluster record if its own is older. If the two nodes know different
-        states of nodes, they exchange all of them. Recent news is first given time to spread by
-        itself.
+        The sender, at `address`, gets the cluster record if its own is older. If the two nodes know
+        different states of nodes, they exchange all of them. Recent news is first given time to
+        spread by itself.
         """
         theirs, record = packet.digest, self.record
         effects: list[Effect] = []

@@ -39,21 +39,31 @@ class DueHooks:
         return [] if running is None else [StopHooks()]
 
     def succeed(self, job: Job) -> bool:
-        """Note that hooks, such as migrations, have succeeded; return False for an outdated run."""
+        """Note that the hooks of `job`, run-once functions such as migrations, have succeeded.
+
+        The result is False, and nothing is noted, if this node is no longer running that job.
+        """
         if job != self._running:
             return False
         self._running, self.finished, self.failure = None, job, ""
         return True
 
     def fail(self, job: Job, error: str) -> bool:
-        """Note that a hook, such as a migration, has failed; return False for an outdated run."""
+        """Note that a hook of `job`, a run-once function such as a migration, has failed.
+
+        The result is False, and nothing is noted, if this node is no longer running that job.
+        """
         if job != self._running:
             return False
         self._running, self.failure = None, error
         return True
 
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
-        """Start the run-once functions ("hooks") that are due, and stop those no longer due."""
+        """Start the run-once functions ("hooks") that are due, and stop those no longer due.
+
+        This master's number (`epoch`) and the `token` of its lock are passed on, so that the store
+        refuses to save the hooks' progress once another node is master.
+        """
         record = snapshot.record if snapshot.verified else None
         if record is not None and record.job != self.finished:
             self.finished = None  # after a downgrade, the same job is due again

@@ -141,7 +141,9 @@ class Master:
     def begin(self, now: float, epoch: int, token: str, durable: bool) -> list[Effect]:
         """Start working as master: subscribe to the changes of members, then read the store.
 
-        If the subscription fails, the master polls the store.
+        If the subscription fails, the master polls the store. `epoch` is this master's number, and
+        `token` proves that it holds the master's lock. `durable` says whether the store's replicas
+        have confirmed the write that made this node master.
         """
         self.epoch, self._token, self._durable = epoch, token, durable
         self.fenced, self.must_hand_over = False, False
@@ -242,6 +244,7 @@ class Master:
     def receive_verification(self, now: float, verification: int) -> None:
         """Note when this node learned that the store may have lost writes.
 
+        `verification` identifies the incident, and only the first call for each incident counts.
         The store is trusted again only after a waiting time. The master measures that time on its
         own clock as well as the server's, because the server's clock may jump (R16).
         """
@@ -249,13 +252,21 @@ class Master:
             self._verification, self._unverified_since_s = verification, now
 
     def hooks_done(self, now: float, job: Job, epoch: int) -> list[Effect]:
-        """Continue the upgrade after the program's hooks, such as migrations, have succeeded."""
+        """Continue the upgrade after the program's hooks, such as migrations, have succeeded.
+
+        `job` says which hooks ran, and `epoch` is the number of the master that started them. The
+        result of an outdated run is ignored.
+        """
         if epoch != self.epoch or not self.hooks.succeed(job):
             return []
         return self.decide(now)
 
     def hooks_failed(self, now: float, job: Job, epoch: int, error: str) -> list[Effect]:
-        """Report that a hook, such as a migration, has failed; it is repeated after a pause."""
+        """Report that a hook, such as a migration, has failed; it is repeated after a pause.
+
+        `job` says which hooks ran, and `epoch` is the number of the master that started them. The
+        result of an outdated run is ignored.
+        """
         if epoch != self.epoch or not self.hooks.fail(job, error):
             return []
         self._not_before_s = now + _PAUSE_S
@@ -265,7 +276,10 @@ class Master:
     # --- replies ----------------------------------------------------------------------------------
 
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
-        """Handle the store's reply to the master's pending request."""
+        """Handle the store's reply to the master's pending request.
+
+        `call` is the number of the answered request. Replies to earlier requests are ignored.
+        """
         if call != self._calls or self._pending is None:
             return []
         request, self._pending = self._pending, None
@@ -389,10 +403,11 @@ class Master:
     def _slot_replied(
         self, now: float, request: TakeSlot | ReturnSlot, *, done: bool
     ) -> list[Effect]:
-        """Handle the store's reply about slots, the permissions to take members down.
+        """Handle the store's reply to a request to take or return slots.
 
-        The master uses only slots that the store has acknowledged, because no failover loses those
-        (R29).
+        A slot is the permission to take a member down, and `done` says whether the store has
+        carried out the request. The master uses only slots that the store has acknowledged, because
+        no failover loses those (R29).
         """
         assert self.snapshot is not None
         self._own_slots = self._own_slots.difference(request.ids)

@@ -294,7 +294,11 @@ class Following(Knowledge):
         return [self.switch.begin_switch(self.now_s, record.acting)]
 
     def switched(self, now: float, attempt: int) -> list[Effect]:
-        """Operate at the new version, because all callbacks have succeeded."""
+        """Operate at the new acting version, because the program's callbacks for it have succeeded.
+
+        `attempt` is the number of the switch that ran them. Results of earlier switches are
+        ignored.
+        """
         if not self.switch.is_current(attempt):
             return []
         version, self.failure = self.switch.end_switch(), ""
@@ -317,7 +321,11 @@ class Following(Knowledge):
         return effects + self._adopt_acting_version() + self.request_next(now)
 
     def switch_failed(self, now: float, attempt: int, error: str) -> list[Effect]:
-        """Keep the previous version, report the failure and schedule another attempt."""
+        """Handle a failure of the program's callbacks for a new acting version.
+
+        The node keeps its previous version, reports the error, and schedules another attempt.
+        `attempt` is the number of the failed switch; results of earlier switches are ignored.
+        """
         if not self.switch.is_current(attempt):
             return []
         self.failure, record = error, self.persisted_state.record
@@ -336,11 +344,18 @@ class Following(Knowledge):
         return self._prepare_unconfirmed() + self._adopt_acting_version() + self.request_next(now)
 
     def drained(self, now: float, attempt: int) -> list[Effect]:
-        """Confirm the new version, because all operations of the previous one have ended (R15)."""
+        """Confirm the new acting version to the store, because all earlier operations have ended.
+
+        These are the program's operations that began under the previous version (R15). Nothing
+        happens unless `attempt` is the number of the latest switch of versions.
+        """
         return self.request_next(now) if self.switch.end_drain(attempt) else []
 
     def still_running(self, now: float, attempt: int, operation: str) -> list[Effect]:
-        """Tell the store which long-running operation delays this node's switch of versions."""
+        """Tell the store which long-running operation delays this node's switch of versions.
+
+        Nothing happens unless `attempt` is the number of the latest switch.
+        """
         if attempt != self.switch.attempt or not self.switch.draining:
             return []
         self.switch.running = SwitchFailure(SwitchObstacle.RUNNING_OPERATION, operation).text

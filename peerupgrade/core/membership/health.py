@@ -142,7 +142,10 @@ class Prober:
         return [RunProbes(self._call)]
 
     def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
-        """Record the result of a health probe of the program; `error` is "" if it succeeded."""
+        """Record the result of a health probe of the program; `error` is "" if it succeeded.
+
+        `call` is the number of the probe. Answers to earlier probes are ignored.
+        """
         probing = self.probing
         # mutant: health late
         if probing is None or self.membership.health is None or call != self._call:
@@ -184,7 +187,10 @@ class Prober:
     # --- the program ------------------------------------------------------------------------------
 
     def program_changed(self, now: float, state: ProgramState, detail: str) -> list[Effect]:
-        """Record that the program was started, exited unexpectedly, was stopped or restarted."""
+        """Record that the program was started, exited unexpectedly, was stopped or restarted.
+
+        After an unexpected exit, `detail` says how the program exited.
+        """
         if state is ProgramState.RESTARTED:
             if not self._has_answered or self.membership.operating is None:
                 return []  # its own upgrade has restarted it
@@ -244,7 +250,10 @@ class Prober:
     # --- checks -----------------------------------------------------------------------------------
 
     def judged(self, now: float, state: HealthState, note: str) -> list[Effect]:
-        """Record the health that the checks of a rollout have found after this node's upgrade."""
+        """Record the health that the checks of a rollout have found after this node's upgrade.
+
+        Checks are measurements such as the error rate. `note` says why the program is not healthy.
+        """
         self._judged = (state, note)
         if self.membership.health is None:  # nothing else tells whether the program is healthy
             self.membership.health = Health(HealthState.HEALTHY)
@@ -283,9 +292,10 @@ class Prober:
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
         """True if a change in the details of a program's health should be sent to the store.
 
-        The details are the note that explains the health, and the number of restarts. Call this
-        only if the state itself, such as healthy or unhealthy, is unchanged. Changed details of a
-        program that is not healthy are sent only from time to time.
+        `known` is the health that was last reported, and `health` is the present one. The details
+        are the note that explains the health, and the number of restarts. Call this only if the
+        state itself, such as healthy or unhealthy, is unchanged. Changed details of a program that
+        is not healthy are sent only from time to time.
         """
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:

@@ -266,11 +266,11 @@ class Knowledge:
         )
 
     def accepts_record(self, record: ClusterRecord) -> bool:
-        """True if a cluster record is from the same store state that admitted this node (R24).
+        """True if a cluster record is from the store as it was when it confirmed this node (R24).
 
         The record must belong to the node's cluster. In addition, the store must not have been
-        checked for lost writes, as happens after a restart or failover, since it last confirmed the
-        node's membership.
+        checked for lost writes since it last confirmed the node's membership. Such a check follows
+        a restart or failover.
         """
         known = self.record
         return (

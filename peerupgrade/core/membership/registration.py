@@ -156,9 +156,10 @@ class Registration:
     def attached(self, member: Member, view: View) -> bool:
         """Note that the store has answered the upload of the state on this node's disk.
 
-        A node uploads that state when the store may have lost writes. The result is True if the
-        upload has registered the node, and False if the store was already trusted again and did not
-        need the upload.
+        A node uploads that state when the store may have lost writes. `member` is how the node
+        described itself in the upload, and `view` has the store's cluster record. The result is
+        True if the upload has registered the node, and False if the store was already trusted again
+        and did not need the upload.
         """
         self.attached_in = self.confirmed = view.verification
         if view.verified:
@@ -220,7 +221,12 @@ class Registration:
     def last_request(
         self, facts: NodeFacts, generation: str, number: int, *, leave: bool
     ) -> Leave | Report | None:
-        """Return the final request of a stopping node: to leave, or to be marked as away."""
+        """Return the final request of a stopping node; None if the node is not registered.
+
+        With `leave`, the node leaves the cluster. Otherwise it stays a member, and is marked as
+        away. `generation` is the id of the cluster, and `number` is the sequence number for the
+        request.
+        """
         if not self.registered:
             return None
         incarnation = facts.saved.incarnation
@@ -249,7 +255,10 @@ class Registration:
         return Attach(self._member(facts, number), saved, quarantine_ms, config.scheme)
 
     def _member(self, facts: NodeFacts, number: int) -> Member:
-        """Describe this node as a member, for a store that may have lost its registration."""
+        """Describe this node as a member, for a store that may have lost its registration.
+
+        `number` is the sequence number of the request that carries the description.
+        """
         serves = self.registered and self.member_state is not MembershipState.STANDBY
         operates = serves and facts.operating is not None and not facts.draining
         saved = facts.saved.record

@@ -102,7 +102,11 @@ def reported_health(
 def make_report(
     config: NodeConfig, incarnation: int, generation: str, due: Reported, number: int
 ) -> Report:
-    """Build the request that reports a member's state; `number` grows with each request."""
+    """Build the request that reports a member's state, `due`, to the store.
+
+    `incarnation` is the number of the member's registration, and `generation` is the id of its
+    cluster. `number` grows with each request.
+    """
     return Report(
         id=config.id,
         incarnation=incarnation,
@@ -147,7 +151,11 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
 def make_admission(
     config: NodeConfig, saved: PersistedState, number: int, health: Health | None
 ) -> Admit:
-    """Build the request with which a node asks to join the cluster."""
+    """Build the request with which a node asks to join the cluster.
+
+    `number` is the sequence number of the request. The program's `health` is left out unless the
+    node requires a healthy program before the acting version rises.
+    """
     return Admit(
         **_announced(config),
         token=saved.token,
@@ -170,7 +178,8 @@ def make_member(
     """Describe this node as a member, to register it with a store that may have lost it.
 
     `due` is the state that the node would report now. It supplies the version that the node
-    operates at, its program's health, and the progress of its upgrade.
+    operates at, its program's health, and the progress of its upgrade. `number` is the sequence
+    number of the request that carries the description.
     """
     return Member(
         **_announced(config),

@@ -146,7 +146,12 @@ class Membership(Following):
         return effects + self.request_next(self.now_s)
 
     def receive_replacement(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
-        """Ask the store whether another process has taken this node's place."""
+        """Handle a broadcast that a newer process has registered under a member's name.
+
+        The broadcast names the member and the number of the replaced registration (`incarnation`).
+        If both are this node's, the node sends the store a report, whose reply shows whether it was
+        really replaced.
+        """
         me = (self.config.id, self.newest_incarnation)
         return (
             self.renew_lease(now)
@@ -247,7 +252,11 @@ class Membership(Following):
     # --- replies ----------------------------------------------------------------------------------
 
     def replied(self, now: float, call: int, reply: Reply, asked_s: float) -> list[Effect]:
-        """Handle the store's reply to this node's pending request, or the request's failure."""
+        """Handle the store's reply to this node's pending request, or the request's failure.
+
+        `call` is the number of the answered request; replies to earlier requests are ignored.
+        `asked_s` is when the request was sent; a renewed lease counts from that time.
+        """
         if call != self._calls or self._pending is None:
             return []
         request, self._pending = self._pending, None

@@ -97,7 +97,10 @@ class OperatingState:
         return round((now_s - self.began_s) * 1000), operates_ms
 
     def operate(self, now_s: float, version: Version, raised_revision: int) -> list[Effect]:
-        """Operate at a version from now on, and wait for operations of the previous one to end."""
+        """Operate at a version from now on, and wait for operations of the previous one to end.
+
+        `raised_revision` is the revision of the cluster record that made it the acting version.
+        """
         self.operates_since_s = now_s
         self.version, self.draining, self.has_operated = version, True, True
         self.running, self.unfinished = "", None

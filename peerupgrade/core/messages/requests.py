@@ -480,9 +480,9 @@ class Delete(Struct, frozen=True):
 
 
 class Write(Struct, frozen=True):
-    """Change documents of one collection, all or none.
+    """Change several documents of one collection of shared data atomically.
 
-    `layout` is the number of the layout of partitions that the writer assumes.
+    `layout` is the number that identifies how the writer assumes the data to be partitioned.
     """
 
     origin: Origin
@@ -581,7 +581,8 @@ class Convert(Struct, frozen=True):
 class Audit(Struct, frozen=True):
     """Scan the next documents of a collection for formats other than `target`.
 
-    The store keeps the position, so the next master continues from there.
+    The master does so to prove that the collection is fully converted. The store keeps the position
+    of the scan, so the next master continues from there.
     """
 
     token: str
