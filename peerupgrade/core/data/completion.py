@@ -45,7 +45,10 @@ class ConversionWatch:
         self._read_after = record.raised_revision if record is not None and settled else 0
 
     def collection_audited(self, collection: str, result: Audited) -> None:
-        """Note that a complete scan of a collection has found no document in an older format."""
+        """Note the result of a request to scan a collection for documents in older formats.
+
+        The collection counts as converted only if the scan is complete, and has found none.
+        """
         if result.ended and not result.older:
             self._scanned |= {collection}
 
@@ -67,14 +70,19 @@ class ConversionWatch:
         return self._read_after == _scope_of(snapshot)[0]
 
     def scanned_collections(self, snapshot: Snapshot) -> frozenset[str]:
-        """Return the collections in which a complete scan has found no older document."""
+        """Return the collections that a complete scan has found to be fully converted.
+
+        Scans from before the latest change of the acting version, or of the data's servers, do not
+        count.
+        """
         return self._scanned if self._scope == _scope_of(snapshot) else frozenset()
 
     def is_durable(self, snapshot: Snapshot) -> bool:
         """True if the store's replicas have confirmed all converted documents.
 
-        That covers every write until the end of the scans that found no document in an older
-        format.
+        The master first scans each collection to prove that no document has an older format. It
+        then makes a write of its own. Replicas that confirm this write also have all earlier
+        conversions.
         """
         return self._confirmed == _scope_of(snapshot)
 
@@ -85,7 +93,8 @@ class ConversionWatch:
 
         The request either reads the store's counters of documents, or scans a collection for
         documents in older formats. None means that no collection is ready for a scan, so the master
-        should poll again later.
+        should poll again later. A request to scan carries this master's number (`epoch`) and the
+        `token` of its lock.
         """
         if not self.has_current_counters(snapshot):
             return ReadSnapshot()

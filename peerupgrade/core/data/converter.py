@@ -100,7 +100,10 @@ class Converter:
         return self._request_share()
 
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
-        """Handle the store's reply to a request for the next batch of documents to convert."""
+        """Handle the store's reply to a request for the next batch of documents to convert.
+
+        `call` is the number of the answered request. Replies to earlier requests are ignored.
+        """
         if call != self._calls or self._origin is None:
             return []
         if not isinstance(reply, Share):
@@ -137,7 +140,12 @@ class Converter:
         took_s: float,
         latency: ObservedLatency,
     ) -> list[Effect]:
-        """Send a converted batch of documents to the store, and request the next one."""
+        """Send a converted batch of documents to the store, and request the next one.
+
+        `done` has one result for each document, and `call` identifies the batch; an outdated batch
+        is ignored. The time that converting took and the `latency` of the program's own requests to
+        the store determine the pause before the next batch.
+        """
         share = self._share
         if call != self._calls or self._origin is None or share is None:
             return []

@@ -230,8 +230,9 @@ def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
 def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord | Reply]:
     """Read the current cluster record, and copy it to the data partition `place`, if given.
 
-    The result is the record. If the record could not be read or copied, the result is the server's
-    reply, such as a failure.
+    The partition is also told whether the node `writer` is still a member. The result is the
+    record. If the record could not be read or copied, the result is the server's reply, such as a
+    failure.
     """
     if place is None:
         reply = yield from _ask(None, ReadRecord())
@@ -334,7 +335,10 @@ def is_elsewhere(cursor: str, following: str) -> bool:
 
 
 def _position(cursor: str, first: Layout, record: ClusterRecord) -> _Position:
-    """Decode the cursor of a scan into its partitions and the position in each."""
+    """Decode the cursor of a scan into its partitions and the position in each.
+
+    A scan that is just starting begins with the partitions of the layout `first`.
+    """
     if cursor == _START:
         return _first_places(first)
     if not cursor.startswith(_NAMES_PLACE):
@@ -430,7 +434,8 @@ def _read_pages(
 def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, str]]]:
     """Copy documents to their new partitions, and return those that are now safely there.
 
-    The result has the collection and key of each copy that the replicas have confirmed.
+    `pages` were read from the old partitions, and `now` is the new division of the data. The result
+    has the collection and key of each copy that the replicas have confirmed.
     """
     copies: dict[tuple[str, Place | None], list[tuple[str, StoredDocument | None]]] = {}
     for page in pages:

@@ -129,8 +129,8 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     """Return the versions whose hooks must run in the current phase of the upgrade.
 
     Hooks are functions that run once for the cluster, before or after the acting version rises. A
-    version counts if a member has hooks for it or has announced some, or if one of its hooks has
-    begun and not finished.
+    version counts if a member has hooks for it, if the cluster record notes that a member had some
+    that have not begun, or if one of its hooks has begun and not finished.
     """
     record = snapshot.record
     job = record.job if record is not None else None

@@ -80,7 +80,9 @@ def new_changes(
 ) -> list[Notification]:
     """Return notifications for the history entries that were not sent yet, oldest first.
 
-    `history` has the newest entry first, and only the kinds in `events` are included.
+    `history` has the newest entry first, and only the kinds in `events` are included. `notified` is
+    the store's notes on which notifications were sent. If these name no history entry yet, only the
+    entries of the last minute count.
     """
     position, unsent = notified.get(POSITION), []
     for entry, earlier in zip_longest(history, history[1:]):
@@ -151,7 +153,10 @@ def new_blockers(
 
 
 def others_text(names: Collection[str], *, are_equal: bool) -> str:
-    """Return the words that name other nodes with the same blocker; "" if there are none."""
+    """Return the words that name other nodes with the same blocker; "" if there are none.
+
+    `are_equal` says whether their blockers are the same, rather than just similar.
+    """
     if not names:
         return ""
     if are_equal:
@@ -176,7 +181,10 @@ def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:
 
 
 def failure_note(notification: Notification, why: str = "") -> Notified:
-    """Return the note for the store that a notification has failed and must be repeated."""
+    """Return the note for the store that a notification has failed and must be repeated.
+
+    `why` is the reason that the delivery failed.
+    """
     failed = {**msgspec.structs.asdict(notification), "why": why}
     return {f"{_FAILED}{notification.id}": msgspec.json.encode(failed).decode()}
 

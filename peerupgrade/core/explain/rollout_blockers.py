@@ -120,9 +120,10 @@ def _responds(member: Member, unreachable: Collection[str]) -> bool:
 
 
 def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
-    """Mark the blocker about a step of a node's upgrade as overdue if the node has gone silent.
+    """Return a blocker, marked as overdue if the node `name` has long been silent.
 
-    A node that has reported nothing for a long time may be dead, or cut off from the store.
+    `step` is the blocker about the current step of that node's upgrade. A node that has reported
+    nothing for a long time may be dead, or cut off from the store.
     """
     is_silent = 0 < step.since_ms <= now_ms - _SILENT_MS and step.in_progress
     return reasons.silent(step, name) if is_silent else step

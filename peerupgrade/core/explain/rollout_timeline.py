@@ -221,7 +221,8 @@ def _current(part: MemberProgress, from_s: float, began_ms: int, now_s: float) -
     """Return a timeline's periods for a node that is being upgraded right now.
 
     The first period covers its earlier steps, which are unknown. The second is the current step, if
-    the node has reported one.
+    the node has reported one. `began_ms` is when the rollout began, by the store's clock. `from_s`,
+    the start of the node's upgrade, and `now_s` are in seconds since then.
     """
     progress = part.turn_progress
     if progress is None:

@@ -43,7 +43,8 @@ def frozen(freeze: Freeze) -> Blocker:
 def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms: int) -> Blocker:
     """All members must run the next version for `bake_s` seconds before it is activated (R50).
 
-    The acting version rises only after this bake time, so that a rollback stays possible.
+    The acting version rises only after this bake time, so that a rollback stays possible. `bake` is
+    None if that time has not begun yet.
     """
     if bake is None:
         since_ms = record.upgrade.started_at_ms if record.upgrade is not None else 0
@@ -78,7 +79,10 @@ def no_record() -> Blocker:
 
 @reason("Start them.", Trait.EXPECTED)
 def forming(record: ClusterRecord, present: int) -> Blocker:
-    """A new cluster waits for its first nodes."""
+    """A new cluster waits for its first nodes.
+
+    `present` is the number of nodes that have joined so far.
+    """
     return Blocker(
         forming.code,
         "",
@@ -91,7 +95,8 @@ def forming(record: ClusterRecord, present: int) -> Blocker:
 def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
     """Return the blocker for a new cluster that waits because its store was empty.
 
-    The store may have lost an existing cluster, whose nodes get time to restore it.
+    The store may have lost an existing cluster, whose nodes get another `wait_s` seconds to restore
+    it.
     """
     return Blocker(
         forming.code,
@@ -104,7 +109,10 @@ def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
 
 @reason("Wait for the quarantine to end.", Trait.EXPECTED)
 def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
-    """The store may have lost writes (R16)."""
+    """The store may have lost writes (R16).
+
+    The members get another `wait_s` seconds to compare it with the state on their disks.
+    """
     return Blocker(
         store_unverified.code,
         "",
@@ -115,7 +123,10 @@ def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
 
 
 def refusal_text(kind: str, rule: str) -> str:
-    """Say that the store has refused a decision of the master."""
+    """Say that the store has refused a decision of the master.
+
+    `kind` is the kind of the decision, and `rule` names the store's reason for refusing it.
+    """
     return f"the store refuses the master's decision {kind!r} by its rule {rule}: {rule_text(rule)}"
 
 

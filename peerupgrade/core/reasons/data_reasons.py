@@ -22,7 +22,11 @@ _BAR_CHARS = 20
 
 @reason("Wait.", Trait.IN_PROGRESS)
 def converting(record: ClusterRecord, subject: str, evidence: str, remedy: str) -> Blocker:
-    """Records are being converted."""
+    """Records are being converted.
+
+    These are documents of shared data, which get the formats of the acting version. `subject` is
+    their collection, or "" for all shared data. `evidence` describes the progress.
+    """
     return Blocker(converting.code, subject, record.raised_at_ms, evidence, remedy)
 
 
@@ -83,7 +87,11 @@ def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Block
 
 @reason("Install an older release there first.")
 def too_old(name: str, lowest: Version, found: Version) -> Blocker:
-    """A new cluster has found shared data that is too old for a member."""
+    """A new cluster has found shared data that is too old for a member.
+
+    The data has the format of the version `found`, which is below `lowest`, the oldest version that
+    the member supports.
+    """
     return Blocker(
         too_old.code,
         name,
@@ -95,7 +103,10 @@ def too_old(name: str, lowest: Version, found: Version) -> Blocker:
 
 @reason("Install the newer release there.", code="data_too_new")
 def too_new(name: str, installed: Version, found: Version) -> Blocker:
-    """A new cluster has found shared data that is too new for a member."""
+    """A new cluster has found shared data that is too new for a member.
+
+    The data has the format of the version `found`, which is above the member's installed version.
+    """
     return Blocker(
         too_new.code,
         name,
@@ -224,6 +235,8 @@ def before_step(version: Version, since_ms: int, action: str, *, is_passing: boo
     """A hook that must run before the raise is not finished.
 
     A hook is a function that runs once for the cluster, here before the acting version rises.
+    `action` is the advice for operators, and `is_passing` says whether the wait will probably end
+    by itself.
     """
     evidence = f"the hooks before {version} have not begun"
     return Blocker(before_step.code, str(version), since_ms, evidence, action, is_passing)
@@ -231,7 +244,11 @@ def before_step(version: Version, since_ms: int, action: str, *, is_passing: boo
 
 @reason("Wait, or fix its error.")
 def migration(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
-    """A migration is not finished."""
+    """A migration is not finished.
+
+    `action` is the advice for operators, and `is_passing` says whether the wait will probably end
+    by itself.
+    """
     evidence = f"the migrations of {version} have not begun"
     return Blocker(migration.code, str(version), since_ms, evidence, action, is_passing)
 

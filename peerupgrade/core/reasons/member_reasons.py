@@ -35,9 +35,10 @@ def older_version(
 ) -> Blocker:
     """A member still has an older release.
 
-    The remedy depends on the cause. After a rollback, `not_rolled_back` names the members that were
-    left at the newer release. `was_downgraded` says that this member got its release from a
-    downgrade that has not reached all others.
+    `highest` is the newest version that any member has. The remedy depends on the cause. After a
+    rollback, `not_rolled_back` names the members that were left at the newer release.
+    `was_downgraded` says that this member got its release from a downgrade that has not reached all
+    others.
     """
     action = f"install {highest} on {member.id}"
     if not_rolled_back:
@@ -107,7 +108,11 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
 
 @reason("Start it again.", Trait.MEMBER | Trait.PASSING)
 def away(member: Member, acting: Version | None = None) -> Blocker:
-    """A member has reported that it does not serve (R19, R26)."""
+    """A member has reported that it does not serve (R19, R26).
+
+    If `acting` is given and the member's release is older, the remedy is to start the member with a
+    newer release.
+    """
     predicate = "is away: it is a member that does not serve"
     if acting is None or member.installed >= acting:
         return _missing(away.code, member.id, member.changed_at_ms, predicate)

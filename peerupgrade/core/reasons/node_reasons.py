@@ -17,7 +17,10 @@ def store_refuses(name: str, refusal: Failed, since_ms: int) -> Blocker:
 
 @reason("Start it; check the network.")
 def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
-    """The store does not answer."""
+    """The store does not answer.
+
+    `name` is the node that gets no answer, and `failure` is its last error, if any.
+    """
     return Blocker(
         store_unreachable.code,
         name,
@@ -31,7 +34,8 @@ def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
 def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocker:
     """No node holds the master's lock.
 
-    The nodes elect their master, which makes all decisions, by taking that lock.
+    The nodes elect their master, which makes all decisions, by taking that lock. `heartbeat_age_s`
+    is how long ago the node `name` last heard from a master; None if it never has.
     """
     duration = f" for {heartbeat_age_s:.0f} s" if heartbeat_age_s else ""
     return Blocker(

@@ -172,8 +172,8 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
 def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     """Nodes prepare the version while they serve.
 
-    To prepare is to get the release ready, for example by downloading it. `left` is the number of
-    nodes that still have to do so.
+    To prepare is to get the release ready, for example by downloading it. `names` are the nodes
+    that are doing so now, and `left` is the number of nodes that do not have it ready yet.
     """
     return Blocker(
         preparing.code,
@@ -189,7 +189,8 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
 def handover(master: str, since_ms: int, *, is_overdue: bool) -> Blocker:
     """The master is next, and no other node has taken over yet.
 
-    The master is the next node to be upgraded, and must pass its role on first.
+    The master is the next node to be upgraded, and must pass its role on first. With `is_overdue`,
+    that has taken so long that the advice is to check the other nodes instead of waiting.
     """
     check = (
         "check that another node runs, and can use the store and the lock servers:"
@@ -437,7 +438,10 @@ def sampling(unhealthy: Blocker) -> Blocker:
 
 
 def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
-    """Return the blocker for an upgraded member that has paused the rollout by vanishing."""
+    """Return the blocker for an upgraded member that has paused the rollout by being unreachable.
+
+    `why` is the text that describes the problem to operators.
+    """
     assert rollout.pause is not None
     return Blocker(
         unhealthy_after.code,
@@ -477,7 +481,8 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
 def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blocker:
     """Upgraded nodes must run for a while before the next stage.
 
-    A stage is a number or percentage of members after which the rollout waits.
+    A stage is a number or percentage of members after which the rollout waits. `upgraded` is the
+    number of nodes upgraded so far, and the wait ends at `until_ms`.
     """
     return Blocker(
         in_stage.code,
@@ -551,8 +556,8 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
 def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     """Return the blocker for a script that has not returned its slot for a node.
 
-    A slot is the permission to take one node down. The node is up again or has left the cluster, so
-    the script has probably forgotten to return the slot.
+    A slot is the permission to take one node down. The node is up again or, if `is_member` is
+    false, has left the cluster, so the script has probably forgotten to return the slot.
     """
     state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
     return Blocker(
