@@ -45,7 +45,10 @@ class OperatingNode(Struct, frozen=True):
 def acting_not_above_installed(
     record: ClusterRecord | None, operating: Sequence[OperatingNode]
 ) -> str | None:
-    """Check that every serving member has the acting version or a newer one installed (S1)."""
+    """Check that every serving member has the acting version or a newer one installed (S1).
+
+    Return the violation as text, or None.
+    """
     if record is None or record.acting is None:
         return None
     for node in operating:
@@ -57,7 +60,8 @@ def acting_not_above_installed(
 def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node behaves as a version that its release supports (S3).
 
-    That is a version between its lowest supported and its installed one.
+    That is a version between its lowest supported and its installed one. Return the violation as
+    text, or None.
     """
     for node in operating:
         if not node.lowest <= node.version <= node.installed:
@@ -69,7 +73,10 @@ def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def mutually_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """Check that every serving node supports the versions that all others behave as (S7)."""
+    """Check that every serving node supports the versions that all others behave as (S7).
+
+    Return the violation as text, or None.
+    """
     if len(operating) < 2:
         return None
     newest = max(operating, key=lambda node: node.version)
@@ -88,7 +95,7 @@ def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node understands the protocol that the others use (S24).
 
     A protocol level numbers the features of peerupgrade's own protocol, which grow with its
-    releases.
+    releases. Return the violation as text, or None.
     """
     used = {node.level: node.id for node in operating}
     for node in operating:
@@ -103,7 +110,7 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
     """Check that a release is tried out only if every serving node has it installed (S27).
 
     A node tries out a release by turning its behaviour on provisionally, before the acting version
-    rises.
+    rises. Return the violation as text, or None.
     """
     trying = [node for node in operating if node.provisional is not None]
     for node in operating if trying else ():
@@ -121,7 +128,8 @@ def runs_as_member(
 ) -> str | None:
     """Check that it is safe for a program to run before the store has readmitted its node (S31).
 
-    Its node must still be a member, and the program must support the acting version.
+    Its node must still be a member, and the program must support the acting version. Return the
+    violation as text, or None.
 
     Args:
         node_id: The node, which has restarted and has not been admitted again yet.
@@ -144,7 +152,8 @@ def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> s
     """Check that a program left running during its node's upgrade uses the acting version (S34).
 
     `told` identifies the version that the program was last told to behave as, and must equal
-    `acting`. Both are pairs of the number of downgrades so far and the version.
+    `acting`. Both are pairs of the number of downgrades so far and the version. Return the
+    violation as text, or None.
     """
     if told == acting:
         return None
@@ -154,7 +163,7 @@ def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> s
 def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node can read the oldest format that shared data may have (S6).
 
-    `data` is the version that introduced that format.
+    `data` is the version that introduced that format. Return the violation as text, or None.
     """
     if data is None:
         return None
@@ -167,7 +176,10 @@ def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> s
 def documents_readable(
     formats: Collection[Version], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """Check that every serving node can read the formats of all stored documents (S6)."""
+    """Check that every serving node can read the formats of all stored documents (S6).
+
+    Return the violation as text, or None.
+    """
     for node in operating:
         for format_ in formats:
             if not node.lowest <= format_ <= node.installed:
@@ -182,6 +194,7 @@ def no_older_document(data: Version | None, formats: Collection[Version]) -> str
     """Check that no stored document has a format older than the data version (S9).
 
     The data version, `data`, is the cluster's promise that no data in an older format is left.
+    Return the violation as text, or None.
     """
     oldest = min(formats, default=None)
     if data is not None and oldest is not None and oldest < data:
@@ -193,7 +206,7 @@ def converted_once(key: str, brought_through: Sequence[Version], format_: Versio
     """Check that a document was converted to each format only once, in ascending order (S11).
 
     `brought_through` lists the formats that the document has had. The last of them must be
-    `format_`, the one that the document is marked with.
+    `format_`, the one that the document is marked with. Return the violation as text, or None.
     """
     for before, after in pairwise(brought_through):
         if after <= before:
@@ -209,6 +222,8 @@ def no_write_lost(key: str, found: int | None, written: int | None) -> str | Non
     """Check that a stored document has the value that was last written to it (S11).
 
     `found` is the number of the write whose value it has, and `written` that of the newest write.
+    None in either place stands for a missing or deleted document. Return the violation as text, or
+    None.
     """
     if found != written:
         return f"S11: record {key} holds write {found}, the newest is {written}"
@@ -219,7 +234,7 @@ def newest_is_read(key: str, found: int | None, possible: Collection[int | None]
     """Check that a read returned a document's newest write, or one made during the read (S28).
 
     Writes are identified by numbers. `found` is the write that was read, and `possible` has the
-    acceptable ones.
+    acceptable ones. Return the violation as text, or None.
     """
     if found not in possible:
         return f"S28: record {key} was read with write {found}, the newest are {possible}"
@@ -231,7 +246,8 @@ def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> st
 
     The cluster's state has a counter, `layout`, which grows whenever the data is split differently
     across servers. The counter in the store's state, `record`, must not be lower than in
-    `persisted`, the state that a member has saved on its disk.
+    `persisted`, the state that a member has saved on its disk. Return the violation as text, or
+    None.
     """
     if persisted is None or persisted.generation != record.generation:
         return None
@@ -243,7 +259,11 @@ def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> st
 def excluded_never_operates(
     excluded: Collection[tuple[str, int]], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """Check that a node process that was removed from the cluster never serves again (S8)."""
+    """Check that a node process that was removed from the cluster never serves again (S8).
+
+    `excluded` has the token and the registration number of each such process. Return the violation
+    as text, or None.
+    """
     for node in operating:
         if node.start in excluded:
             return f"S8: {node.id} operates although incarnation {node.start[1]} was excluded"
@@ -254,7 +274,10 @@ def excluded_never_operates(
 
 
 def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> str | None:
-    """Check that the acting version falls only by a requested downgrade (S2)."""
+    """Check that the acting version falls only by a requested downgrade (S2).
+
+    Return the violation as text, or None.
+    """
     if before is None:
         return None
     if after.acting_order < before.acting_order:
@@ -268,7 +291,7 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
 def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
     """Check that no document has a newer format once all members have confirmed a downgrade (S6).
 
-    `formats` are those of the stored documents.
+    `formats` are those of the stored documents. Return the violation as text, or None.
     """
     newest = max(formats, default=None)
     if not record.downgrades or not record.is_settled or record.acting is None or newest is None:
@@ -284,7 +307,7 @@ def epoch_given_once(
     """Check that no two masters get the same epoch, the number that orders the masters (S4).
 
     `given` maps each earlier pair of cluster id (`generation`) and epoch to the random token that
-    identifies the master that got it.
+    identifies the master that got it. Return the violation as text, or None.
     """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
@@ -297,7 +320,7 @@ def revision_written_once(
 
     The epoch is a number that grows with each new master, and the revision grows with each change
     of the state. `written` has the cluster's id (`generation`) and both numbers of each earlier
-    write.
+    write. Return the violation as text, or None.
     """
     if (generation, epoch, revision) in written:
         return f"S4: epoch {epoch} and revision {revision} were written twice"
@@ -308,7 +331,8 @@ def commits_ascend(latest: tuple[int, int], epoch: int, revision: int) -> str | 
     """Check that each write of the cluster's state is ordered after the previous one (S4).
 
     It must have a higher epoch (the master's number), or the same epoch and a higher revision (the
-    number of the change). `latest` has both numbers of the previous write.
+    number of the change). `latest` has both numbers of the previous write. Return the violation as
+    text, or None.
     """
     if (epoch, revision) <= latest:
         return f"S4: epoch {epoch} and revision {revision} come after {latest[0]} and {latest[1]}"
@@ -323,7 +347,7 @@ def node_never_falls_back(
     That must hold even if the store has lost writes (S10). `highest` is the latest acting version
     that the node has used, and `reached` is the one that it uses now. Both are pairs of the number
     of downgrades so far and the version, so a downgrade that an operator has requested does not
-    count as falling back.
+    count as falling back. Return the violation as text, or None.
     """
     if highest is None or reached >= highest:
         return None
@@ -334,7 +358,11 @@ def node_never_falls_back(
 def persisted_before_operating(
     node_id: str, version: Version, remembered: ClusterRecord | None
 ) -> str | None:
-    """Check that a node behaves only as a version that it has saved on its disk (S5, by R11)."""
+    """Check that a node behaves only as a version that it has saved on its disk (S5, by R11).
+
+    `remembered` is the cluster's state on that disk, or None if it has none. Return the violation
+    as text, or None.
+    """
     if remembered is None or remembered.acting is None:
         return f"S5: {node_id} operates at {version}, but its disk has no record"
     if remembered.acting < version and not remembered.downgrades:
@@ -345,7 +373,9 @@ def persisted_before_operating(
 def no_raise_while_held(held: bool, before: Version | None, after: Version | None) -> str | None:
     """Check that the acting version does not rise while an operator has forbidden that (S12).
 
-    `held` says whether the store has acknowledged such an order, which is called a hold.
+    `held` says whether the store has acknowledged such an order, which is called a hold. `before`
+    and `after` are the acting version before and after a change. Return the violation as text, or
+    None.
     """
     if held and before is not None and after is not None and after > before:
         return f"S12: raised to {after} although a hold was acknowledged"
@@ -356,6 +386,7 @@ def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str 
     """Check that the acting version never rises above a member's installed version (S13).
 
     `registered` has the versions installed on the running members, whether they serve or not.
+    Return the violation as text, or None.
     """
     for node_id, installed in registered.items():
         if installed < acting:
@@ -366,7 +397,8 @@ def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str 
 def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -> str | None:
     """Check that the store knows which version is installed on a member (S22).
 
-    This must hold once the member and the store have communicated (R31, R32).
+    This must hold once the member and the store have communicated (R31, R32). Return the violation
+    as text, or None.
     """
     if recorded != installed:
         return f"S22: {node_id} has {installed} installed, the store says {recorded}"
@@ -376,7 +408,8 @@ def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -
 def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str | None:
     """Check that the acting version has not risen above the release of a stopped member (S14).
 
-    `stopped` has the versions with which these members will start again.
+    `stopped` has the versions with which these members will start again. Return the violation as
+    text, or None.
     """
     for node_id, installed in stopped.items():
         if installed < acting:
@@ -387,7 +420,8 @@ def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str
 def no_raise_while_away(members: Iterable[Member]) -> str | None:
     """Check that no member is away (stopped or being upgraded) when the acting version rises.
 
-    Such a member may return with an older version (S14, R26).
+    Such a member may return with an older version (S14, R26). Return the violation as text, or
+    None.
     """
     for member in members:
         if member.membership is MembershipState.AWAY:
@@ -396,7 +430,10 @@ def no_raise_while_away(members: Iterable[Member]) -> str | None:
 
 
 def within_budget(down: Collection[str], budget: int) -> str | None:
-    """Check that no more nodes are taken down for upgrades at once than `budget` allows (S15)."""
+    """Check that no more nodes are taken down for upgrades at once than `budget` allows (S15).
+
+    Return the violation as text, or None.
+    """
     if len(down) > budget:
         return f"S15: {', '.join(sorted(down))} are down together, the budget is {budget}"
     return None
@@ -406,7 +443,7 @@ def completion_is_true(record: ClusterRecord, members: Iterable[Member]) -> str 
     """Check that an upgrade that is reported as complete really is complete (S16).
 
     Every member must have the acting version installed, every serving member must have confirmed
-    it, and no data in an older format may be left.
+    it, and no data in an older format may be left. Return the violation as text, or None.
     """
     for member in members:
         if member.installed != record.acting:
@@ -420,7 +457,11 @@ def completion_is_true(record: ClusterRecord, members: Iterable[Member]) -> str 
 
 
 def completed_once(completed: Collection[str], completion: str) -> str | None:
-    """Check that an upgrade is reported as complete only once (S16)."""
+    """Check that an upgrade is reported as complete only once (S16).
+
+    `completion` identifies this upgrade, and `completed` has those that were reported before.
+    Return the violation as text, or None.
+    """
     return f"S16: {completion} was reported complete twice" if completion in completed else None
 
 
@@ -430,7 +471,9 @@ def hook_progresses(
     """Check a save of the progress of a hook, a function that runs once per upgrade (S17).
 
     Only the newest master may save, the progress must never fall, and nothing may be saved after
-    the hook has succeeded.
+    the hook has succeeded. `saved` is the new progress, and `known` the previous one, if any.
+    `epoch` is the number of the master that saves, and `newest_epoch` that of the newest master.
+    Return the violation as text, or None.
     """
     if epoch != newest_epoch:
         return f"S17: {saved.name} was saved in epoch {epoch}, the newest is {newest_epoch}"
@@ -448,7 +491,8 @@ def hooks_have_run(
 
     `job` says which versions are concerned, and whether to check the hooks that run before the
     acting version rises or those that run after it has risen. `announced` has the versions for
-    which any member has registered such hooks since this upgrade began.
+    which any member has registered such hooks since this upgrade began. Return the violation as
+    text, or None.
     """
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
@@ -460,7 +504,8 @@ def hooks_have_run(
 def drained_before_install(node_id: str, member: Member | None, *, operates: bool) -> str | None:
     """Check that nothing is installed on a node while it is in service (S18).
 
-    `member` is the node as the store knows it, or None if the store may have lost writes.
+    `member` is the node as the store knows it, or None if the store may have lost writes. Return
+    the violation as text, or None.
     """
     if operates:
         return f"S18: software is installed on {node_id} while it operates"
@@ -477,6 +522,7 @@ def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | 
     must first run it, and during the probation, in which its behaviour can still be taken back.
 
     `before` is the cluster's state before the change, and `after` is the acting version after it.
+    Return the violation as text, or None.
     """
     rollout = before.rollout if before is not None else None
     if before is None or rollout is None or before.acting is None:
@@ -503,6 +549,8 @@ def has_previous_version(
 ) -> str | None:
     """Check that after a rollback a node serves with exactly the release it had before (S30).
 
+    Return the violation as text, or None.
+
     Args:
         node_id: A node on which the upgrade that was rolled back had begun to install the new
             release.
@@ -526,6 +574,7 @@ def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None
     """Check that a node has run a task, such as a restart, that was ordered for all nodes (S32).
 
     This is checked when the task is reported as finished, for each node that was not skipped.
+    Return the violation as text, or None.
     """
     if has_run:
         return None
@@ -536,7 +585,8 @@ def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
     """Check that a downgrade installs the older release only after all nodes switched (S33).
 
     Every node must already behave as the older version. `turn` is the order to install the older
-    release on one node, and `before` is the cluster's state when that order was given.
+    release on one node, and `before` is the cluster's state when that order was given. Return the
+    violation as text, or None.
     """
     if before.downgraded_from is None:
         return None
@@ -546,7 +596,7 @@ def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
 def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
     """Check that a member has no newer version installed when a downgrade ends (S33).
 
-    Nodes that were skipped are exempt.
+    Nodes that were skipped are exempt. Return the violation as text, or None.
     """
     if member.installed <= rollout.version:
         return None
@@ -557,6 +607,8 @@ def only_healthy_upgraded(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], given: Collection[str]
 ) -> str | None:
     """Check that another node is upgraded only while those already upgraded are healthy (S20).
+
+    Return the violation as text, or None.
 
     Args:
         rollout: The state of the cluster's upgrade just after the order `turn` was given.
@@ -581,7 +633,8 @@ def all_have_prepared(
 ) -> str | None:
     """Check that no node is taken down until all serving nodes have the new release ready (S25).
 
-    A node gets a release ready in its step `prepare`, for example by downloading it.
+    A node gets a release ready in its step `prepare`, for example by downloading it. Return the
+    violation as text, or None.
 
     Args:
         rollout: The state of the cluster's upgrade just after the order `turn` was given.
@@ -609,7 +662,8 @@ def nothing_upgraded_while_frozen(
 ) -> str | None:
     """Check that no node is upgraded and the acting version does not rise during a freeze (S26).
 
-    A freeze is a period for which operators have forbidden upgrades.
+    A freeze is a period for which operators have forbidden upgrades. Return the violation as text,
+    or None.
 
     Args:
         before: The cluster's state before a write by the master.
@@ -643,7 +697,7 @@ def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | No
     """Check that the acting version rises only while the members' programs are healthy (S23).
 
     Only serving members count, and only those that have asked the cluster to wait for their
-    program's health (R33).
+    program's health (R33). Return the violation as text, or None.
     """
     for member in members:
         required = member.health is not None and member.health.required
@@ -664,7 +718,8 @@ def rejected_release_is_gone(
     If an upgrade is given up after `rejected` was installed, the node must reinstall its previous
     release. Otherwise its next start would run `rejected`. The check passes anyway if the previous
     release is older than the acting version, or if the reinstallation was begun, because an
-    operator may cancel it.
+    operator may cancel it. `work` is the node's progress in that upgrade. Return the violation as
+    text, or None.
     """
     if work.undo_began is not None or work.before < acting:
         return None
@@ -675,7 +730,8 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
     """Check that the acting version does not rise while a serving node is being upgraded (S36).
 
     The last node may serve again while its checks still run, and a rollback must remain possible
-    until they pass. `before` is the cluster's state before the acting version rose.
+    until they pass. `before` is the cluster's state before the acting version rose. Return the
+    violation as text, or None.
     """
     for turn in before.rollout.turns if before.rollout is not None else ():
         member = members.get(turn.node)
@@ -689,7 +745,7 @@ def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) ->
 
     `taken` is the member that the script has just been permitted to take down. If its program
     works, fewer than `budget` other members may be out of service or unhealthy, for whatever
-    reason.
+    reason. Return the violation as text, or None.
     """
     if not _has_working_program(taken):
         return None
@@ -705,7 +761,7 @@ def returned_when_healthy(member: Member) -> str | None:
     """Check that a member's program is healthy when a script reports it as up again (S37).
 
     With that report, the script gives back its permission to take the member down, so that the next
-    node can be taken down.
+    node can be taken down. Return the violation as text, or None.
     """
     if is_healthy(member.health):
         return None
@@ -723,7 +779,7 @@ def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str
 
     This concerns programs whose switch to a version has a lasting effect, for example on a
     database. `switched_to` is the version of the program's last switch, or "" if that switch
-    failed.
+    failed. Return the violation as text, or None.
     """
     if switched_to == str(acting):
         return None
@@ -739,6 +795,7 @@ def step_ran_once(
 
     Only the steps `prepare` and `verify` may be repeated. `work` is the step that runs now. `ended`
     lists the completed steps, each as (id of the node's upgrade, step, number of the attempt).
+    Return the violation as text, or None.
     """
     may_repeat = work.step in (TurnStep.PREPARE, TurnStep.VERIFY)
     if not may_repeat and (work.turn, work.step, work.attempt) in ended:

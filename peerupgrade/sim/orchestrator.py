@@ -111,7 +111,12 @@ class Orchestrator:
             self._later(lambda: self._wait_for(machine.name))
 
     def _wait_for(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
-        """Give back the permission to take a node down, retrying until the node operates again."""
+        """Give back the permission to take a node down, and then continue with the next node.
+
+        This is retried until the store accepts it, or no longer knows the permission. With the
+        `outcome` UP, the store accepts it once the node has been down and serves again. UNUSED says
+        that the node was never taken down, so no restart is awaited.
+        """
         if self.world.store.up:
             reply = self.world.execute(ReturnSlot(node_id, self.name, outcome), self.name)
             forgotten = isinstance(reply, Refused) and reply.rule == Rule.NO_SLOT
@@ -122,7 +127,10 @@ class Orchestrator:
 
 
 def _install(world: Kernel, machine: Machine) -> None:
-    """Install the next release and restart the node, once its time to stop gracefully is over."""
+    """Kill a node if it still runs, install the next release, and start the node again.
+
+    The caller has already asked the node to stop, and has given it time to do so gracefully.
+    """
     world.kill(machine)
     machine.version = min(machine.version + 1, len(world.versions) - 1)  # it may have it already
     world.revive(machine)

@@ -56,7 +56,7 @@ class SimStore:
     skew_ms: int = 0
 
     def now_ms(self, now_s: float) -> int:
-        """Return the time by the server's clock."""
+        """Return what this server's clock shows, in milliseconds, at the simulated time `now_s`."""
         return 1_000_000 + int(now_s * 1000) + self.skew_ms
 
     @property

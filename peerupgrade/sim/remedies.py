@@ -116,7 +116,8 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     """Upgrade a machine by one release if the cluster is ready for that, as an operator would.
 
     Otherwise start its node if it is stopped, or restart it if it does not run the installed
-    release.
+    release. No machine is upgraded beyond `newest`, an index into the simulation's list of
+    releases.
     """
     node, record = machine.node, world.store.state.record
     acting = record.acting if record is not None else None

@@ -62,7 +62,10 @@ class World(Kernel):
         self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
 
     def add(self, name: str, version: int) -> Machine:
-        """Add a machine with random traits to the simulated cluster, without starting its node."""
+        """Add a machine with random traits to the simulated cluster, without starting its node.
+
+        `version` is the index of its installed release in the simulation's list of releases.
+        """
         has_program = len(self.machines) < _PROGRAMS_MIN or self.rng.random() < _PROGRAMS
         drift = self.rng.uniform(0.999, 1.001)
         installs = self.rng.random() < _INSTALLS
@@ -271,8 +274,9 @@ class World(Kernel):
     def execute(self, request: Request, sender: str, store: SimStore | None = None) -> Reply:
         """Execute a request on a simulated store, send its broadcasts, and return the reply.
 
-        If `store` is None, the request is executed at once on all servers that it concerns, because
-        shared data may be split across several.
+        `sender` is the name under which the request appears in the trace. If `store` is None, the
+        request goes to the main store, or to the servers that hold the shared data which it is
+        about.
         """
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))

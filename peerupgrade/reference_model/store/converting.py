@@ -83,7 +83,8 @@ def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int)
     """Return the progress from which a conversion of documents to a new format continues.
 
     The conversion starts over whenever the acting version has changed, and its scan returns to the
-    first document if the store's server process was replaced.
+    first document if the store's server process was replaced. `known` is the saved progress, if
+    any. `raised_revision` is the number of the state change that set the current acting version.
     """
     if known is None or known.raised_revision != raised_revision:
         return Checkpoint(raised_revision, tx.identity, started_at_ms=tx.now_ms)
@@ -109,7 +110,7 @@ def _write_converted(
     """Store a converted document, or note that its conversion has failed.
 
     Return True if the document was stored. One that has changed since it was read is left as it is,
-    so that the newer write is kept (R28).
+    so that the newer write is kept (R28). `target` is the document's new format.
     """
     document = _unchanged_document(collection, result)
     if document is None:
@@ -138,8 +139,9 @@ def _is_processed(collection: CollectionState, result: Conversion) -> bool:
 def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Convert) -> Checkpoint:
     """Return the position from which a conversion of documents continues after a batch.
 
-    At the end of the collection, the scan starts over. If it has found no document in an older
-    format, the collection's counters are corrected accordingly.
+    At the end of the collection, the conversion returns to the first document. If that whole pass
+    has found nothing to convert, the collection's counts of documents in older formats are
+    corrected, so that they include only the documents whose conversion has failed.
     """
     if request.share_end != "0":
         return replace(checkpoint, cursor=request.share_end)

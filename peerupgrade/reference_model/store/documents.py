@@ -75,7 +75,10 @@ def is_expired(tx: Transaction, document: StoredDocument) -> bool:
 
 
 def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) -> None:
-    """Remove some of the expired documents, the oldest first."""
+    """Remove up to `most` expired documents, those that expired first.
+
+    Nothing is removed while documents are being moved here from other servers.
+    """
     if tx.receives_documents:  # mutant: R39 expired
         return
     due = sorted(

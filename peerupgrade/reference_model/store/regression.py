@@ -169,7 +169,7 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
     """Merge the cluster state that a node has saved into the store's, which may have lost writes.
 
     Versions and counters are never lowered, except by a downgrade that one of the two states has
-    recorded (R17).
+    recorded (R17). `node_id` names that node in the cluster's history.
     """
     record = tx.state.record
     assert record is not None

@@ -126,7 +126,10 @@ class CollectionState:
         self.count(document.format, 1)
 
     def drop(self, key: str) -> StoredDocument | None:
-        """Delete and return a document, and update the format counts and the failed conversions."""
+        """Delete and return a document, and update the format counts and the failed conversions.
+
+        Return None if there is no document with this key.
+        """
         self.parked.pop(key, None)
         document = self.documents.pop(key, None)
         if document is not None:
@@ -352,7 +355,10 @@ class Transaction:
         self._member_changed(member.id, member)
 
     def replace_member(self, known: Member | None, member: Member) -> None:
-        """Store a member. If it replaces another process of the same name, notify that process."""
+        """Store a member. If it replaces another process of the same name, notify that process.
+
+        `known` is the member that was stored under this name before, if any.
+        """
         self.put_member(member)
         if known is not None and known.token != member.token:
             self.broadcasts.append(MemberReplaced(known.id, known.incarnation))
@@ -412,7 +418,10 @@ class Transaction:
 
 
 def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
-    """Return the cluster's whole state in the store, with its members, as one `Snapshot`."""
+    """Return the cluster's whole state in the store, with its members, as one `Snapshot`.
+
+    `identity` is the id of the store's server process.
+    """
     return Snapshot(
         record=state.record,
         members=dict(state.members),
@@ -441,7 +450,8 @@ def _went_down(member: Member, slot: Slot) -> bool:
 def _has_restarted(known: Member | None, member: Member) -> bool:
     """True if a member's program has exited since the member's last report.
 
-    The program may be healthy again by now, so its count of restarts is compared.
+    The program may be healthy again by now, so its count of restarts is compared. `known` is the
+    member as that report left it, or None if it is new, which gives False.
     """
     if known is None or known.health is None or member.health is None:
         return False

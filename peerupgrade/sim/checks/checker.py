@@ -431,6 +431,7 @@ class Checker:
         After the store has lost writes, each member sends the store its own saved copy of the
         cluster's state. That state may belong to an earlier cluster, or divide the data among the
         servers differently. The documents that are on those servers then become the expected ones.
+        `before` is the store's state before it received that copy.
         """
         record = world.store.state.record
         if record is None or record.acting is None:

@@ -59,7 +59,11 @@ class HoldCheck:
         self.hold, self.generation = record.hold, record.generation
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:
-        """True if an operator forbids the acting version to rise at the store's time `now_ms`."""
+        """True if an operator forbids the acting version to rise at the store's time `now_ms`.
+
+        `generation` is the id of the current cluster. An order given to another cluster does not
+        count.
+        """
         if self.hold is None or self.generation != generation:
             return False
         return not 0 < self.hold.until_ms <= now_ms
@@ -69,7 +73,8 @@ class HoldCheck:
 
         That is so if the store has lost the hold, and no node could bring it back from its disk.
         The store does not listen to nodes that were refused or excluded, nor to those whose release
-        of peerupgrade does not speak the cluster's protocol.
+        of peerupgrade does not speak the cluster's protocol. Call this once the members have
+        finished checking a store that may have lost writes.
         """
         verified = world.store.state.record
         assert verified is not None

@@ -309,7 +309,8 @@ def _own_part(
     """Turn everything about one machine into a flat list of values, for hashing a cluster state.
 
     That is the machine's own state, the store's entries for its node, and what the checker of
-    invariants remembers about it.
+    invariants remembers about it. `states` are the contents of the store and, if that may take
+    over, of its replica.
     """
     part = _Flat()
     part.plain += remarks.of_hosts[host.name]

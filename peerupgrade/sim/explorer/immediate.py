@@ -21,7 +21,8 @@ def immediate_event(
     """Return a machine's next event whose timing cannot affect other nodes, or None.
 
     The explorer, which otherwise tries every order of events, runs such an event at once. `kinds`
-    names the kinds of events that may be treated in this way.
+    names the kinds of events that may be treated in this way. `store` is used to tell whether a
+    pending request would change anything.
     """
     if not host.awake:
         return None

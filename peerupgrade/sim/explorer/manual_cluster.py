@@ -50,14 +50,15 @@ _SETTLE_EVENTS_MAX = 2000
 
 @dataclass(frozen=True, slots=True)
 class ClusterConfig:
-    """The size and the settings of a cluster that the explorer steps through.
+    """The size and the settings of a cluster in which the explorer tries every order of events.
 
     Attributes:
-        immediate: The events that run at once, instead of being tried in every order. Each entry is
-            a kind of event, of request to the store, or of decision by the master. "read" stands
-            for all requests that change nothing. With "newest", a node that has missed broadcasts
-            gets only those that are not obsolete. The write of a new acting version to disk is
-            never immediate.
+        immediate: The names of the events that run at once, instead of being tried in every order.
+            A name can be that of an event on a machine ("saved"), of a request to the store
+            ("Admit"), or of a decision by the master ("upgrade began"). "read" stands for all
+            requests that change nothing. With "newest", a node that has missed broadcasts gets only
+            those that are not obsolete. The write of a new acting version to disk is never
+            immediate.
     """
 
     hosts: int = 3
@@ -310,12 +311,19 @@ class ManualCluster:
     # --- commands: nodes --------------------------------------------------------------------------
 
     def add(self, name: str, installed: Version, lowest: Version) -> None:
-        """Add a machine to the explored cluster, without starting its node."""
+        """Add a machine to the explored cluster, without starting its node.
+
+        `installed` is the version of its release, and `lowest` the oldest version that it supports.
+        """
         self.hosts[name] = Host(name, installed, lowest, Draws(len(self.hosts) + 1))
         self._owned |= {name}
 
     def install(self, name: str, installed: Version, lowest: Version) -> None:
-        """Install another release on a simulated machine; its next start runs that release."""
+        """Install another release on a simulated machine; its next start runs that release.
+
+        `installed` is the version of that release, and `lowest` the oldest version that it
+        supports.
+        """
         host = self._own(name)
         host.installed, host.lowest = installed, lowest
 

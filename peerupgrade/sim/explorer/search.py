@@ -235,7 +235,12 @@ def _expand(
     result: Result,
     sample: int,
 ) -> bool:
-    """Try every move from one state, and queue the new states; return False on a violation."""
+    """Try every move from one state, and queue the new states; return False on a violation.
+
+    `world` is that state, and `number` is its number in `seen`. In one state out of `sample`, and
+    in every state with no successor, this also checks that the upgrade completes once the faults
+    stop. A violation, and the moves that lead to it, are recorded in `result`.
+    """
     key, continues = world.key, False
     for move in world.moves():
         result.transitions += 1

@@ -181,11 +181,12 @@ class SmallWorld:
         return moves
 
     def _moves_before_loss(self, moves: list[Move]) -> list[Move]:
-        """Return those of `moves` that are worth exploring just before the store loses writes.
+        """Return those of `moves` that are worth exploring while the store's replica is cut off.
 
-        In this phase, the store's writes do not reach its replica. The first move must be able to
-        write, because any other could as well have happened earlier. Once the configured number of
-        lost writes is reached, only moves that write nothing remain, and the loss itself.
+        The store's writes in this phase are lost in the failover that ends it. Until the first such
+        write, only moves that may write are kept, because any other could as well have happened
+        earlier. Once the configured number of writes is reached, only moves that write nothing
+        remain, and the failover itself.
         """
         lost = self._lost_writes()
         if lost == 0:

@@ -39,7 +39,11 @@ class Injection:
     def set_for_a_while(
         self, thing: object, name: str, value: object, low_s: float, high_s: float
     ) -> None:
-        """Set an attribute, and reset it to its type's empty value after a random delay."""
+        """Set the attribute `name` of `thing` to `value`, and reset it after a random delay.
+
+        The delay is between `low_s` and `high_s`. The attribute is then set to the empty value of
+        its type, such as False or 0, rather than to its previous value.
+        """
         setattr(thing, name, value)
         self.later(low_s, high_s, lambda: setattr(thing, name, type(value)()))
 

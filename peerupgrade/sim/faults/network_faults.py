@@ -40,7 +40,7 @@ def delay(fault: Injection) -> bool:
 
 @on_a_machine
 def slow_link(fault: Injection, machine: Machine) -> None:
-    """Delay the messages of one machine."""
+    """Delay the messages to and from a random machine for a few seconds."""
     link = machine.link
     link.delay_s = fault.rng.choice((0.1, 0.6))
 
@@ -63,7 +63,11 @@ def cut_locks(fault: Injection) -> bool:
 
 @on_a_machine
 def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
-    """Cut connections of a random machine for a while, by setting these `Link` flags."""
+    """Cut some connections of a random machine for a while.
+
+    `flags` names the attributes of the machine's `Link` that are set meanwhile, such as
+    "requests_cut".
+    """
     for flag in flags:
         setattr(machine.link, flag, True)
 

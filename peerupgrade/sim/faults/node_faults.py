@@ -118,7 +118,10 @@ def drift_clock(fault: Injection) -> bool:
 
 @on_a_machine
 def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, float]) -> None:
-    """Set a failure flag of a random `Machine`, such as `disk_full`, for a random time."""
+    """Set a failure flag of a random `Machine`, such as `disk_full`, for a random time.
+
+    `for_s` has the shortest and the longest possible time, in seconds.
+    """
     fault.set_for_a_while(machine, flag, True, *for_s)
 
 

@@ -72,9 +72,10 @@ _WATCHES = 50  # how often an operator looks for the moment to give up
 
 @on_a_machine
 def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
-    """Upgrade a random node by the number of releases in `releases`, and restart it.
+    """Upgrade a random node, and restart it.
 
-    Return False if no node runs, or if there is no such release.
+    `releases` is how many releases it moves ahead: 1 installs the next one, and 2 skips one. Return
+    False if no node runs, or if there is no such release.
     """
     if machine.version + releases >= len(fault.world.versions):
         return False
@@ -119,7 +120,7 @@ def _replace(fault: Injection, machine: Machine, version: int) -> None:
     """Install a release on a machine, and make its node notice the change.
 
     The node is restarted or, if it is an agent, sometimes only told to read the installed version
-    again (SIGHUP).
+    again (SIGHUP). `version` is the index of the release in the simulation's list of releases.
     """
     world = fault.world
     if world.machines.get(machine.place) is not machine or machine.version == version:

@@ -36,7 +36,10 @@ _READS, _COMPARES, _DELETES = 0.3, 0.5, 0.65  # upper limits of the draws; the r
 
 
 def formats(world: Kernel, release: int) -> tuple[Version, ...]:
-    """Return the data formats that a release can read: its own, and the previous release's."""
+    """Return the data formats that a release can read: its own, and the previous release's.
+
+    `release` is an index into the simulation's list of releases.
+    """
     return tuple(world.versions[max(0, release - 1) : release + 1])
 
 

@@ -173,7 +173,12 @@ class Kernel(ABC):
     def execute(
         self, request: Request, sender: str, store: SimStore | None = None
     ) -> replies.Reply:
-        """Execute a request on a simulated store, send its broadcasts, and return the reply."""
+        """Execute a request on a simulated store, send its broadcasts, and return the reply.
+
+        `sender` is the name under which the request appears in the trace. If `store` is None, the
+        request goes to the main store, or to the servers that hold the shared data which it is
+        about.
+        """
 
     def lowest_supported(self, version: int) -> Version:
         """Return the lowest version that a release supports, which is that of the previous release.
@@ -252,7 +257,10 @@ class Kernel(ABC):
         return machine.clock_was_s + (self.agenda.now_s - machine.drift_since_s) * machine.drift
 
     def set_clock(self, machine: Machine, *, drift: float, jump_s: float = 0.0) -> None:
-        """Make the machine's clock jump forward, then run at another pace."""
+        """Make a machine's clock jump forward by `jump_s`, and then run at the pace `drift`.
+
+        A pace of 1 is exact, and 1.01 is 1% too fast.
+        """
         machine.clock_was_s = self.clock_s(machine) + jump_s
         machine.drift_since_s, machine.drift = self.agenda.now_s, drift
 
@@ -316,7 +324,11 @@ class Kernel(ABC):
         self.if_alive_after(machine, delay_s, partial(self.feed, machine, event))
 
     def feed_result(self, machine: Machine, effect: effects.Effect, result: inputs.Input) -> None:
-        """Tell a node the result of an action that it asked for, unless a fault strikes first."""
+        """Tell a node the result of an action that it asked for, unless a fault strikes first.
+
+        `effect` is that action. A fault that was set for the moment after it may crash or pause the
+        node, or replace `result` by a failure.
+        """
         if self.traps:
             trap = self._spring_trap("after", machine, effect)
             if trap is not None and trap.action == "fail":

@@ -72,7 +72,11 @@ class Network:
     def request(
         self, machine: Machine, request: Request, answered: Callable[[Reply], None]
     ) -> None:
-        """Send a request to the servers that it concerns, and call `answered` with the answer."""
+        """Send a machine's request over the network, and call `answered` with the store's reply.
+
+        Most requests go to the main store. If the shared data is split across servers, a request
+        may also go to those that hold the data, and their replies are combined into one.
+        """
         exchange = dialogue(request, machine.placing)
 
         def go_on(replies: list[Reply] | None) -> None:

@@ -22,7 +22,7 @@ class ProgramRunner:
     rng: Random
 
     def update(self, machine: Machine, *, runs: bool) -> None:
-        """Start or stop an agent's simulated program, as its node begins or ceases to serve."""
+        """Start an agent's simulated program if `runs` is True, and otherwise stop it."""
         if self.world.config.supervision is None or machine.has_program:
             return
         if runs and not machine.program:
