@@ -504,6 +504,8 @@ def _warn(text: str) -> None:
 def check_name(what: str, value: str) -> None:
     """Check that a name, such as a node's, is safe to use in Redis keys and file paths.
 
+    `what` says in the error message which name it is.
+
     Raises:
         ConfigError: A value is not allowed. The message names the setting, its value and the
             allowed values.

@@ -38,6 +38,8 @@ _BLOCK_BYTES = 4096  # an interrupted write damages no other block
 def open_state_directory(directory: Path) -> int:
     """Open a node's state directory, creating it if necessary, and make it private to this user.
 
+    Return a file descriptor of the directory.
+
     Raises:
         DiskError: The directory cannot be created or opened.
     """

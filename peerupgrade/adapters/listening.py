@@ -104,7 +104,10 @@ class ListeningSockets:
 
     @classmethod
     def inherited(cls, descriptors: Mapping[str, int]) -> ListeningSockets:
-        """Wrap listening sockets that this process has inherited as open file descriptors."""
+        """Wrap listening sockets that this process has inherited as open file descriptors.
+
+        `descriptors` maps the address of each socket to its file descriptor.
+        """
         return cls({name: socket.socket(fileno=fd) for name, fd in descriptors.items()})
 
     @property

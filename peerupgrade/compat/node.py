@@ -101,15 +101,25 @@ class _OldMethods:
     wait_newer = _awaited("wait_newer", "operations.wait_newer")
 
     async def pause(self, by: str, reason: str) -> None:
-        """Pause the conversion of shared data."""
+        """Pause the conversion of shared data.
+
+        `by` names the operator who asks for the pause.
+        """
         await self.change(SetHold(by, reason, kind="pause"))
 
     async def resume(self, by: str) -> None:
-        """Resume the conversion of shared data."""
+        """Resume the conversion of shared data.
+
+        `by` names the operator who asks for that.
+        """
         await self.change(ReleaseHold(by, kind="pause"))
 
     async def resolve(self, collection: str, key: str, verdict: str, by: str) -> int:
-        """Retry, skip or delete documents whose conversion has failed; return their number."""
+        """Retry, skip or delete documents whose conversion has failed; return their number.
+
+        `verdict` is "retry", "skip" or "delete". An empty `key` means all such documents of the
+        collection. `by` names the operator in the cluster's history.
+        """
         count: int = (await self.change(Resolve(collection, key, verdict, by))).count
         return count
 

@@ -75,6 +75,10 @@ class Formats:
     ) -> None:
         """Register the data format that release `version` introduced. Begin with the oldest.
 
+        `encode` and `decode` convert a value to and from one that msgpack can represent; None
+        leaves it unchanged. `upgrade` converts a value from the previous format, and `downgrade`
+        back to it.
+
         Raises:
             ConfigError: The format is not newer than the previous one, or has no upgrade.
             VersionError: The version cannot be read.
@@ -160,7 +164,10 @@ class Formats:
         return self._decode(document, len(self._formats) - 1)
 
     def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
-        """Convert a stored document to a newer format. An error is returned, not raised."""
+        """Convert a stored document to the newer format `target`, without writing it.
+
+        If that fails, nothing is raised, and the result has the reason in its field `error`.
+        """
         try:
             end = self._index(target)
             value = self._decode(document, end)
@@ -173,7 +180,10 @@ class Formats:
     def convert_all(
         self, documents: Sequence[tuple[str, StoredDocument]], target: str
     ) -> tuple[Conversion, ...]:
-        """Convert documents to a newer format."""
+        """Convert documents, each given with its key, to the format `target`, without writing them.
+
+        The result for a document that cannot be converted has the reason in its field `error`.
+        """
         return tuple(self.convert(key, document, target) for key, document in documents)
 
     def is_reversible(self, newer: str, older: str) -> bool:

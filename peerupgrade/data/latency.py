@@ -37,7 +37,8 @@ class LatencyMeter:
     def set_baseline(self) -> None:
         """Take the recent latencies as the normal level, against which slowdowns are measured.
 
-        Call this while no data is being converted in the background.
+        Call this while no data is being converted in the background. Nothing changes if there have
+        been too few requests.
         """
         if len(self._recent) >= _SAMPLES_MIN:
             self._baseline_s = _p95(self._recent)

@@ -128,7 +128,11 @@ class StorePlace:
             await line.ask("SETRANGE", Keys(self.mark).probe, 0, "")
 
     async def no_master_s(self, lock_ttl_s: float) -> float:
-        """Return the seconds until a master can be elected; 0 unless the store has just started."""
+        """Return the seconds until a master can be elected; 0 unless the store has just started.
+
+        A server that has just started may refuse the master's lock for as long as such a lock
+        lasts, which is `lock_ttl_s`.
+        """
         lock = RedisLockServer(self._link(), self.mark, ttl_s=lock_ttl_s, is_store=False)
         async with aclosing(lock):
             for _ in range(_LOCK_TRIES):  # a busy store misses the short time limit of a lock

@@ -103,7 +103,10 @@ def _stages(marks: Mapping[str, Mapping[str, float]], last: str) -> dict[str, fl
 
 
 def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
-    """Return the time at which the last node recorded the event `what`."""
+    """Return the time at which the last node recorded the event `what`.
+
+    `marks` has one mapping for each node, from the name of an event to its time.
+    """
     return max(of_node[what] for of_node in marks if what in of_node)
 
 

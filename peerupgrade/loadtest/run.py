@@ -123,7 +123,11 @@ async def run_load_test(
 
 
 def _nodes_max(before: StoreFacts, formed: StoreFacts, nodes: int) -> int:
-    """Estimate how many nodes the store's connections and memory allow; 0 without a limit."""
+    """Estimate how many nodes the store's connections and memory allow; 0 without a limit.
+
+    `before` and `formed` are the store's figures from before and after the test's `nodes` nodes
+    were started.
+    """
     limits = []
     if before.connections_max:
         free = before.connections_max - before.connections

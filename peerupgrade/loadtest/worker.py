@@ -211,7 +211,7 @@ class NodeWorker:
 
         Unless `whole` is set, the nodes neither exchange packets with each other (gossip) nor serve
         HTTP. Unless `at_once` is set, they start in groups, each after the previous group was
-        admitted.
+        admitted. Each keeps its state in a subdirectory of `home`.
         """
         if not whole:
             settings |= {"gossip": "", "listen": ""}
@@ -326,9 +326,11 @@ class NodeWorker:
     # --- the limit --------------------------------------------------------------------------------
 
     async def start_bare(self, store: str, cluster: str, nodes: int, count: int, home: str) -> int:
-        """Start `count` minimal comparison nodes in this process, of `nodes` in all processes.
+        """Start `count` minimal comparison nodes in this process, and return `count`.
 
-        Return `count`.
+        These nodes switch versions without any safety checks. `nodes` is their number in all
+        processes together, `store` is the URL of the store, and `home` is the directory for their
+        files.
         """
         self._bare = BareNodes(store, cluster, nodes)
         await self._bare.start(count, Path(home))

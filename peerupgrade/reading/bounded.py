@@ -72,7 +72,7 @@ def file_end(file: IO[bytes], bytes_max: int) -> bytes:
 
 
 async def beginning(parts: AsyncIterable[bytes], bytes_max: int) -> bytes:
-    """Return the first bytes of a stream, and leave the rest unread."""
+    """Return up to the first `bytes_max` bytes of a stream, and leave the rest unread."""
     data = bytearray()
     async for part in parts:
         data += part[: bytes_max - len(data)]

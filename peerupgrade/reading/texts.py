@@ -110,7 +110,7 @@ def _from_pipe(path: str, where: str) -> bytes:
     """Read a pipe, such as a shell's `<(command)`, and cache the result for later reads.
 
     The pipe is opened without blocking, because a running agent may reload its settings, and must
-    not hang if nothing writes to the pipe.
+    not hang if nothing writes to the pipe. `where` names the file in error messages.
     """
     if path not in _FROM_PIPES:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
@@ -135,6 +135,8 @@ def entries(text: str) -> Iterator[tuple[int, str]]:
 
 def read_value(path: str | Path, what: str) -> str:
     """Read a file that contains one value, such as a token.
+
+    `what` names the file in error messages.
 
     Raises:
         ConfigError: The file cannot be read, is empty, or has several lines.
@@ -265,6 +267,7 @@ def readings(where: str, words: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each word that could be read as one KEY=VALUE pair or as several.
 
     The warning says how the word was read. It names only keys, because values may be secret.
+    `where` names the setting that has these words.
     """
     for word in words:
         if _NEXT_PAIR.search(_QUOTED.sub("", word).partition("=")[2]):

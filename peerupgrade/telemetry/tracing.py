@@ -58,7 +58,10 @@ def past_span(name: str, began_ms: int, took_ms: float, **attributes: str | int)
 
 
 def trace_variables() -> dict[str, str]:
-    """Return the environment variables by which a child process continues the current trace."""
+    """Return the environment variables by which a child process continues the current trace.
+
+    The result is empty unless tracing is set up.
+    """
     if _api() is None:
         return {}
     from opentelemetry.propagate import inject
@@ -84,7 +87,10 @@ def _named(attributes: dict[str, str | int]) -> dict[str, str | int]:
 
 
 def _context(api: Any, trace: str) -> Any:
-    """Return an OpenTelemetry context whose trace id is a hash of the text `trace`."""
+    """Return an OpenTelemetry context whose trace id is a hash of the text `trace`.
+
+    `api` is OpenTelemetry's tracing module.
+    """
     digest = sha256(trace.encode()).digest()
     parent = api.SpanContext(
         trace_id=int.from_bytes(digest[:16]),

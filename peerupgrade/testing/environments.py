@@ -75,7 +75,11 @@ class ReleaseProcess:
         theirs.close()
 
     def begin(self, seed: int, store: MemoryCluster, shared: dict[str, Any]) -> None:
-        """Make the process start a new test run, with the given seed and no nodes yet."""
+        """Make the process start a new test run, with the given seed and no nodes yet.
+
+        The process's nodes will use the in-memory `store`. `shared` is the dictionary that the test
+        and all nodes have in common.
+        """
         self.next_at_s: float | None = None
         self.results: dict[int, tuple[bool, Any]] = {}
         self.inbox: deque[tuple[int, Broadcast]] = deque()

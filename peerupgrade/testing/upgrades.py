@@ -142,7 +142,12 @@ def _run(
     make_cluster: Callable[[dict[str, Any]], Cluster | InstalledCluster],
     moves: Sequence[_Move],
 ) -> Exception | None:
-    """Run one test upgrade with the given events; return its error, or None if it passes."""
+    """Run one test upgrade with the given events; return its error, or None if it passes.
+
+    `releases` are the old and the new release, and `changes` the named changes that are used in
+    place of version numbers, if any. `make_cluster` gets the dictionary that the test and all nodes
+    share. `operation` is the test function, and `moves` are the events.
+    """
 
     async def play() -> Exception | None:
         shared: dict[str, Any] = {}
@@ -264,7 +269,9 @@ def _shortest_error(
 ) -> Exception:
     """Shrink a failing test upgrade to as few events as possible, and return its error.
 
-    The error gets a note that lists the remaining events.
+    The error gets a note that lists the remaining events. `play` runs the upgrade with a list of
+    events, and returns its error or None. `moves` are the events that caused `error`. Only an error
+    of the same type counts as the same failure.
     """
 
     def fails(fewer: list[_Move]) -> bool:

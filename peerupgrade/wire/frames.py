@@ -115,6 +115,8 @@ class Frames:
     def open(self, frame: bytes, bytes_max: int = STREAM_BYTES_MAX) -> Packet:
         """Verify and decrypt a frame from the network, and return the gossip packet in it.
 
+        A frame that is longer than `bytes_max` is refused.
+
         Raises:
             FrameError: The frame is refused. Other exceptions never occur, whatever the bytes.
         """

@@ -64,8 +64,8 @@ _decode_change = msgspec.json.Decoder(_RolloutChange).decode
 def rollout_change(before: Rollout | None, after: Rollout | None) -> str:
     """Encode as JSON how the progress of a node-by-node upgrade has changed.
 
-    Return "" if nothing has changed, or if the change cannot be given as a difference, so that the
-    new progress must be sent in full.
+    Return "" if nothing has changed. Also return "" if the change cannot be given as a difference,
+    as when an upgrade begins or ends. The new progress must then be sent in full.
     """
     if before is None or after is None or before.id != after.id or before == after:
         return ""

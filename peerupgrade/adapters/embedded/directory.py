@@ -65,7 +65,8 @@ def _check_holders(fd: int, directory: Path, *, last_try: bool) -> None:
     """Raise an error about a locked directory, unless waiting for the lock may still help.
 
     Waiting helps if the process that started the directory's Redis server has died, because the
-    server then ends.
+    server then ends. `fd` is the open lock file. With `last_try`, the caller will wait no longer,
+    so the error is raised in any case.
     """
     launcher, server = _holders(fd)
     if _alive(launcher):

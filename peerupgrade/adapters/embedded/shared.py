@@ -100,7 +100,11 @@ def _has_server(directory: Path) -> bool:
 
 
 def _start_keeper(directory: Path, starting_fd: int) -> None:
-    """Start the background process that runs the shared Redis server; wait until Redis answers."""
+    """Start the background process that runs the shared Redis server; wait until Redis answers.
+
+    `starting_fd` holds the lock that keeps other nodes from starting a server at the same time. The
+    background process inherits it.
+    """
     done = subprocess.run(
         [sys.executable, "-m", __name__, str(directory), str(starting_fd)],
         # So that the keeper finds the same packages, including the server in the wheel.
@@ -121,7 +125,8 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
 def _keep(directory: Path, starting_fd: int) -> None:
     """Run the local nodes' shared Redis server, until no node uses it any longer.
 
-    This function is the body of a background process.
+    This function is the body of a background process. `starting_fd` holds the lock that keeps other
+    nodes from starting a server at the same time, and is closed once the server answers.
     """
     if os.fork():
         os._exit(0)

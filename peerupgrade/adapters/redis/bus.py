@@ -108,7 +108,11 @@ class RedisBus:
     async def _listen_once(
         self, channels: Sequence[str], receive: Callable[[Broadcast], None], *, members: bool
     ) -> None:
-        """Receive messages until the connection is lost."""
+        """Pass the messages of `channels` to `receive`, until the connection is lost.
+
+        `members` says that the channels carry the changes of members. Otherwise they carry the
+        changes of the cluster's own state, and a successful subscription clears `self.failure`.
+        """
 
         def receive_text(text: str) -> None:
             message = self.read(text, self._known())

@@ -109,7 +109,8 @@ class StoreClient:
     async def begin(self, doing: str) -> Shared:
         """Return the connection for a request, opening it if necessary.
 
-        Call `end` after the request, to give the connection back.
+        Call `end` after the request, to give the connection back. `doing` describes the request in
+        error messages, for example "read the history".
         """
         shared = self._shared
         self.pending += 1

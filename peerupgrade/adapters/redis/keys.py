@@ -54,7 +54,10 @@ class Keys:
         return self._named("history")
 
     def notes(self, book: str) -> str:
-        """Return the key of a hash in which nodes keep notes, such as sent notifications."""
+        """Return the key of a hash in which nodes keep notes, such as sent notifications.
+
+        `book` is the name of the set of notes.
+        """
         return self._named(book)
 
     @property

@@ -28,6 +28,9 @@ class Servers:
     async def client_of(self, link: RedisLink, *, timeout_s: float, binary: bool) -> StoreClient:
         """Return the pool's client for the Redis server that now holds the key `link.slot_key`.
 
+        `timeout_s` is the client's limit for each reply, and `binary` says whether its replies are
+        bytes instead of text.
+
         Raises:
             UnavailableError: No server can be used now.
             ConfigError: A setting is wrong, for example the password.
@@ -80,7 +83,10 @@ class PartitionClient(StoreClient):
         self._server: StoreClient | None = None
 
     async def begin(self, doing: str) -> Shared:
-        """Return a connection to the server with this part of the data, looking it up if needed."""
+        """Return a connection to the server with this part of the data, looking it up if needed.
+
+        `doing` describes the request in error messages.
+        """
         if self._server is None:
             self._server = await self._servers.client_of(
                 self._link, timeout_s=self._timeout_s, binary=self._binary

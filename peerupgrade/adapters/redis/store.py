@@ -375,7 +375,8 @@ class RedisStore:
     def _read_members(self, stored: Sequence[str]) -> dict[str, Member]:
         """Decode the stored members, reusing those whose text has not changed since the last read.
 
-        Decoding thousands of members each time would block the event loop.
+        Decoding thousands of members each time would block the event loop. `stored` alternates
+        between a member's name and its JSON text, as Redis returns a hash.
         """
         known, texts = self._members, stored[1::2]
         self._members = {
@@ -419,7 +420,11 @@ def _arguments(request: Request, known: ClusterRecord | None) -> Mapping[str, ob
 
 
 def _read_reply(raw: Sequence[Any], view: View) -> Reply:
-    """Convert the raw answer of a Lua script to a `Reply`."""
+    """Convert the raw answer of a Lua script to a `Reply`.
+
+    `view` has the cluster's state, which was already parsed from the same answer. Most replies
+    contain it.
+    """
     status, rest = raw[0], raw[4:]
     if status in _PLAIN:
         return _PLAIN[status](view)

@@ -211,7 +211,11 @@ def _credentials(scheme: str, userinfo: str) -> tuple[str, str]:
 
 
 def _options(scheme: str, allowed: tuple[str, ...], split_url: SplitResult) -> dict[str, str]:
-    """Parse the query options of a store URL. Unlike in web forms, a '+' is not a space."""
+    """Parse the query options of a store URL. Unlike in web forms, a '+' is not a space.
+
+    An option that is not in `allowed` raises `ConfigError`, unless it gives the user name or the
+    password, or only tunes redis-py.
+    """
     given = [option.partition("=") for option in split_url.query.split("&") if option]
     given = [option for option in given if not _IGNORED_OPTION.fullmatch(option[0])]
     options = {name: unquote(value) for name, _, value in given}
