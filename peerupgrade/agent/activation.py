@@ -16,7 +16,12 @@ FIRST = 3  # file descriptor of the first socket
 
 
 def main(count: str, descriptors: str, *argv: str) -> None:
-    """Renumber the inherited file descriptors from 3 on, then `exec` the program."""
+    """Move the inherited file descriptors to the numbers 3, 4 and so on, then run the program.
+
+    `descriptors` lists them, separated by commas. The first `count` of them are listening sockets,
+    which the program finds as in systemd's socket activation. `argv` is the program's command line;
+    the program replaces this process.
+    """
     given = [int(number) for number in descriptors.split(",")]
     # Copy them out of the way first, or one could overwrite another that is still needed.
     above = [fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, FIRST + len(given)) for fd in given]

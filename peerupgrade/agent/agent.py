@@ -402,8 +402,8 @@ class Agent:
     async def _check_running(self, read_running: Callable[[], Awaitable[str]]) -> None:
         """Raise `ConfigError` unless the program runs the installed version.
 
-        Otherwise the acting version could rise to a release that was installed but never started
-        (rule R33).
+        `read_running` asks the program for its version. Without this check, the acting version
+        could rise to a release that was installed but never started (rule R33).
         """
         installed, running = self._node.status().installed, await read_running()
         if self._node.scheme.parse(running) != installed:

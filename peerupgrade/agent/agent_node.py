@@ -66,18 +66,27 @@ class AgentNode(Node):
         self._read: Mapping[str, str] = {}  # labels with the values that were read last
 
     def supervise(self, supervision: Supervision) -> None:
-        """Declare that the agent runs the program and will call `program_changed` for it."""
+        """Tell the node, before it starts, that the agent runs the program itself.
+
+        The agent must then report each start and exit with `program_changed`. `supervision` says
+        how long the program must run to count as healthy.
+        """
         self._internals.role.supervision = supervision
 
     def let_releases_take_over(self) -> None:
-        """Declare that an upgrade starts the new release while the old one still serves."""
+        """Set a flag that tells the node that its program is upgraded without a gap in service.
+
+        In such an upgrade, the agent starts the new release while the old one still serves. This
+        method starts nothing itself. Call it before the node starts.
+        """
         self._internals.role.takes_over = True
 
     def remember_switches(self) -> None:
-        """Declare that a switch to a new acting version runs a command with a lasting effect.
+        """Set a flag that tells the node that each switch of its version has a lasting effect.
 
-        Such a command may, for example, change a database. The node then repeats a failed or
-        interrupted switch until it succeeds, even after a restart of the agent.
+        That is so if the agent runs a command at each switch, which may change a database, for
+        example. The node then repeats a failed or interrupted switch until it succeeds, even after
+        a restart of the agent.
         """
         self._internals.role.has_lasting_switches = True
 
@@ -123,7 +132,10 @@ class AgentNode(Node):
         return self._internals.membership.record
 
     def look_up_with(self, look_up: LookUp) -> None:
-        """Set the function that checks whether the configured upgrade commands can be run here."""
+        """Set the function that checks whether the configured upgrade commands can be run here.
+
+        `look_up` gets the version to upgrade to, and returns an error for each unusable command.
+        """
         self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
@@ -212,7 +224,10 @@ class AgentNode(Node):
         return deadline_s
 
     def log_event(self, event: EventName, detail: str, sentence: str) -> None:
-        """Add an event to the log and to the event stream."""
+        """Add an event to the log and to the event stream.
+
+        `detail` is a short text for programs, and `sentence` describes the event to people.
+        """
         self._internals.publish(Emit(event, detail, sentence))
 
 

@@ -210,6 +210,9 @@ class StepPrograms:
     def _recorded(self, where: str, name: str) -> Iterator[Callable[[str], object]]:
         """Note a running upgrade command in a file, so that it can be ended after an agent's crash.
 
+        The file exists during the block. Its `name` is the mark by which the command's processes
+        can be found. `where` names the command in error messages.
+
         Yields:
             A function that writes a Unix session id to the file. The next agent then ends only the
             processes of that session.
@@ -294,7 +297,11 @@ async def _shown(
 
 
 async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:
-    """Return a command's exit status once it ends; raise `ProgramError` if it prints too much."""
+    """Return a command's exit status once it ends; raise `ProgramError` if it prints too much.
+
+    `answer` is the captured output whose size is limited, or None for no limit. `where` names the
+    command in the error message.
+    """
     if answer is None:
         return await process.wait()
     while True:
@@ -322,7 +329,8 @@ async def _until_end(
     """Return a command's exit status; if it fails or times out, kill all its descendants.
 
     With `waits`, a successful command counts as finished only when all processes in its Unix
-    session have ended.
+    session have ended. If the captured output `answer` is given and grows too large, the command is
+    killed and `ProgramError` is raised. `where` names the command in error messages.
     """
     try:
         async with asyncio.timeout(timeout_s) as limit:
@@ -346,7 +354,10 @@ async def _until_end(
 
 @asynccontextmanager
 async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
-    """Add the output of a running step to the log, line by line."""
+    """During the block, copy the output of a running command to the log, line by line.
+
+    The lines are labelled with `source`, the name of the setting that contains the command.
+    """
     lines = Lines(source)
 
     async def copy_new() -> None:

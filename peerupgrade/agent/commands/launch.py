@@ -30,7 +30,10 @@ _NODE: dict[str, str] = {}  # variables that name the node of this process
 
 
 def name_node(name: str, cluster: str) -> None:
-    """Set the name of the node and its cluster for all programs that start from now on."""
+    """Pass the names of the node and its cluster to all programs that start from now on.
+
+    They get the environment variables `PEERUPGRADE_NAME` and `PEERUPGRADE_CLUSTER`.
+    """
     _NODE.update(PEERUPGRADE_NAME=name, PEERUPGRADE_CLUSTER=cluster)
 
 

@@ -78,7 +78,11 @@ def check_placeholders(where: str, command: str, *known: str, others: bool = Fal
 
 
 def exit_words(status: int, ended: str = "exited") -> str:
-    """Describe an exit status in words, such as "exited with status 1"."""
+    """Describe an exit status in words, such as "exited with status 1".
+
+    `ended` is the verb to use. A negative status is described as the signal that killed the
+    process.
+    """
     if status == UNKNOWN_STATUS:
         return f"{ended} with an unknown status"
     if status >= 0:

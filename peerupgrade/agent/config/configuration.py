@@ -102,6 +102,9 @@ class Configuration:
     def check_complete(self, *, steps_read_version: bool) -> None:
         """Check that no setting is missing.
 
+        `steps_read_version` says whether built-in upgrade steps, such as those for pip, can read
+        the installed version. If so, no setting needs to provide that version.
+
         Raises:
             ConfigError: A setting is missing or invalid. The error names all missing settings, and
                 the first invalid one.
@@ -187,7 +190,9 @@ def _is_turned_off(name: str, option: Any) -> bool:
 def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
     """Remove the settings that empty command-line options turn off, with a warning for each.
 
-    The warning is needed because an empty option may come from an unset shell variable.
+    `names` are the settings to turn off. They are removed in place from `chosen`, which has the
+    values from the file and the environment. The warning is needed because an empty option may come
+    from an unset shell variable.
     """
     for name in names:
         for overridden in (name, f"{name}_file"):
@@ -237,7 +242,11 @@ def _from_file(file: str | None) -> dict[str, Any]:
 
 
 def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
-    """Convert the TOML tables `[steps.NAME]` to words of the form `NAME.OPTION=VALUE`."""
+    """Convert the TOML tables `[steps.NAME]` to words of the form `NAME.OPTION=VALUE`.
+
+    The result is the form that the setting `steps` has on the command line. `where` names the
+    source of the tables in error messages.
+    """
     words = []
     for name, options in tables.items():
         if not isinstance(options, dict):

@@ -242,7 +242,10 @@ async def version_by(
 
 
 def _version_in(text: str, where: str) -> str:
-    """Read a version from plain text or from a JSON object with the key `version`."""
+    """Read a version from plain text or from a JSON object with the key `version`.
+
+    If the text has no version, raise a `ConfigError` that names `where` as the text's source.
+    """
     version: object = plain(text)
     with suppress(msgspec.DecodeError, RecursionError):
         decoded = msgspec.json.decode(text)

@@ -46,6 +46,9 @@ def with_support_check(
     format that shared data may still have. No node should be taken out of service for such a
     release. `command` prints the oldest version that a release supports. It runs after `prepare`,
     because it may know the release only once that step has downloaded it.
+
+    `prepare` is None if no such step is configured. `scheme` returns the rules for parsing
+    versions, and `record` returns the cluster's current state.
     """
 
     async def run(context: TurnContext) -> str | None:

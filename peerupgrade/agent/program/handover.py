@@ -190,6 +190,9 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
     Exiting would kill the program, so the process pauses and then executes the agent again. If a
     signal asks the agent to stop, or the node's lease is ending, the function stops the program and
     returns instead.
+
+    `error` is why the start has failed, for the log. `variables` are added to the environment of
+    the next attempt.
     """
     program = handover.program
     assert program is not None
@@ -297,7 +300,9 @@ class LeftRunning(msgspec.Struct, frozen=True):
 def write_left_running(record: Path, pid: int, command: str, versions: tuple[str, str]) -> None:
     """Save a description of the started program, so that a later agent can adopt it.
 
-    Errors are ignored: without the file, that agent restarts the program instead.
+    `record` is the file to write, `command` is a hash of the program's command, and `versions` are
+    its installed and its lowest supported version. Errors are ignored: without the file, the later
+    agent restarts the program instead.
     """
     with suppress(OSError, psutil.NoSuchProcess):
         created_s = psutil.Process(pid).create_time()
@@ -305,7 +310,10 @@ def write_left_running(record: Path, pid: int, command: str, versions: tuple[str
 
 
 def read_left_running(record: Path) -> LeftRunning | None:
-    """Return the program that an earlier agent described in a file, or None if it has ended."""
+    """Return the program that an earlier agent described in a file, or None if it has ended.
+
+    `record` is the path of that file. The result is also None if the file is missing or invalid.
+    """
     with suppress(OSError, msgspec.DecodeError, psutil.NoSuchProcess):
         left = msgspec.json.decode(bounded.file_bytes(record), type=LeftRunning)
         process = psutil.Process(left.pid)

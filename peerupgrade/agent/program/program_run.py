@@ -70,7 +70,8 @@ class ProgramRun:
     async def clean_up(self, stop_signal: int, stop_s: float) -> str:
         """After the program has exited, end its leftover processes and describe the exit.
 
-        A leftover process could block the next start, for example by holding a port.
+        A leftover process could block the next start, for example by holding a port. Such processes
+        get `stop_signal`, and are killed after `stop_s` seconds.
         """
         status = self.exited.result()
         how = exit_words(status)

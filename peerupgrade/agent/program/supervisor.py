@@ -385,7 +385,7 @@ class Supervisor:
         return self._run is None and not self._is_starting
 
     async def _until_gone(self) -> None:
-        """Wait until the program has stopped. The caller has already made `_may_run` false.
+        """Wait until the program has stopped, after the caller has withdrawn its permission to run.
 
         Raises:
             UnstoppableError: The program cannot be stopped, and keeps running.

@@ -273,7 +273,9 @@ class Kubernetes:
     async def _evict(self, context: TurnContext, uid: str | None) -> None:
         """Ask Kubernetes to evict the agent's pod, provided that the pod has this UID.
 
-        The request is repeated for as long as the pod's disruption budget forbids the eviction.
+        The UID protects a new pod of the same name from being evicted; with None, it is not
+        checked. The request is repeated for as long as the pod's disruption budget forbids the
+        eviction.
         """
         from lightkube import ApiError
         from lightkube.models.meta_v1 import DeleteOptions, ObjectMeta, Preconditions, Status
@@ -349,7 +351,10 @@ class Kubernetes:
                 await asyncio.sleep(_POLL_S)
 
     def _check_passes(self, code: int, reason: str) -> None:
-        """Raise an error for a failed Kubernetes request, unless the failure is temporary."""
+        """Raise an error for a failed Kubernetes request, unless the failure is temporary.
+
+        `code` is the HTTP status of the answer, and `reason` is the API server's explanation.
+        """
         if _CHANGED in reason:
             return
         if code in _GONE:
