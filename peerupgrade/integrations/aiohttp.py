@@ -85,7 +85,7 @@ async def _guarded(
 
     This is the slow path, used when the node is not serving normally. If the node's lease has just
     expired, the request waits briefly for its renewal. If the node may not serve, the response has
-    the status 503.
+    the status 503. `name` is what operators see if the request delays an upgrade.
     """
     async with AsyncExitStack() as stack:
         try:

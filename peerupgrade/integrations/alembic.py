@@ -197,7 +197,11 @@ class Schema:
                 await context.save(revision, done=number, total=len(revisions))
 
     def _apply(self, revision: str, epoch: int) -> None:
-        """Apply an Alembic revision and its missing ancestors, each in a transaction of its own."""
+        """Apply an Alembic revision and its missing ancestors, each in a transaction of its own.
+
+        `epoch` is this master's number, which grows with each new master. Each transaction fails if
+        a master with a higher number has already written to the database.
+        """
         with self._engine.connect() as connection:
             enter = partial(self._enter, connection, epoch)
 
@@ -302,9 +306,10 @@ class Schema:
 
     @asynccontextmanager
     async def _database(self) -> AsyncIterator[None]:
-        """Wrap a migration: first set up the table that locks out replaced masters, then clean up.
+        """Prepare the database for the block's migration, and close the connections afterwards.
 
-        The database connections are closed at the end of the block.
+        The preparation creates a table, if it is missing, that records the newest master. That
+        table keeps a master that was replaced from changing the database.
         """
         await asyncio.to_thread(self._create_fence)
         try:

@@ -79,9 +79,8 @@ sys.modules[__name__].__class__ = _IterableModule
 def setup(plugin: Plugin | None = None) -> None:
     """Install peerupgrade's handling of revisions in Alembic.
 
-    From release 1.18 on, Alembic calls this function when it is imported.
-
-    With an older Alembic, `env.py` calls it. A second call changes nothing.
+    From release 1.18 on, Alembic calls this function with `plugin` when Alembic is imported. With
+    an older Alembic, `env.py` calls it without an argument. A second call changes nothing.
     """
     if plugin is None:
         _wrap_run_migrations()

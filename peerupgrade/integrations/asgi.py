@@ -103,7 +103,12 @@ class NodeMiddleware:
         return starting
 
     async def _keep(self, starting: asyncio.Future[None]) -> None:
-        """Run the node until the event loop ends, and stop it then."""
+        """Run the node until the event loop ends, and stop it then.
+
+        `starting` gets its result once the node may serve, and is cancelled if the start fails.
+        After a failure of the node, this returns early, so that a later request can start the node
+        again.
+        """
         try:
             await self._node.start()
             await self._node.serve()
@@ -125,7 +130,7 @@ class NodeMiddleware:
 
         This is the slow path, used when the node is not serving normally. If the node's lease has
         just expired, the request waits briefly for its renewal. If the node may not serve, the
-        response has the status 503.
+        response has the status 503. `name` is what operators see if the request delays an upgrade.
         """
         async with AsyncExitStack() as stack:
             try:

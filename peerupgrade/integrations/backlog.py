@@ -163,7 +163,9 @@ class Backlog:
         return await self._older(str(record.acting))
 
     async def _drain(self, context: StepContext) -> None:
-        """Wait until no job of an older version is left.
+        """Wait until no job sent by a version older than `context.version` is left.
+
+        This runs as a migration of that version, and reports its progress through `context`.
 
         Raises:
             DataError: A repeating schedule would keep sending jobs of an older version.
@@ -267,6 +269,8 @@ async def guard_job(
     is_done: Callable[[Exception | None], bool] = lambda error: error is None,
 ) -> AsyncIterator[str]:
     """Run a received job at one version, once the node may serve, and record the job's end.
+
+    Use it with `async with` around the job's code. It yields the version that the job behaves as.
 
     Args:
         node: The worker's node.

@@ -183,7 +183,11 @@ class NodeMiddleware(TaskiqMiddleware):
             await self._backlog.remove(labels)
 
     async def _labels(self, labels: dict[str, Any], due_in_s: float) -> dict[str, str]:
-        """Track an outgoing job, so that upgrades wait for it; return the labels to add to it."""
+        """Track an outgoing job, so that upgrades wait for it; return the labels to add to it.
+
+        `labels` are those that the job already has, and the job may begin after `due_in_s` seconds.
+        The result is empty if the job needs no further labels.
+        """
         if VERSION not in labels:
             return await headers_of_new_job(self._node, self._backlog, due_in_s=due_in_s)
         if self._backlog is None:

@@ -51,7 +51,7 @@ def require(package: str, parts: Mapping[str, Callable[[], object]]) -> None:
 
 
 def parameters(name: str) -> list[str]:
-    """Return the parameters of a function or class, which is given as `module:Class.method`."""
+    """Return the parameter names of a function or class, given as `module:Class.method`."""
     return list(signature(resolve_name(name)).parameters)
 
 

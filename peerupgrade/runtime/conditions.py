@@ -83,6 +83,9 @@ class NodeConditions:
         Such a node prefers to stay available. So the wait also ends if the store is down, or if
         after `timeout_s` a restarted store is still being checked for lost writes. The program then
         serves without being admitted.
+
+        With `patient`, the wait continues while the installed version is older than the acting
+        version; otherwise an error is raised in that case.
         """
         membership = self._core.membership
 

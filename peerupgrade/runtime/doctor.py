@@ -123,7 +123,10 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
 
 
 async def _check_keys(subject: str, client: Redis, keys: Keys) -> list[Finding]:
-    """Find keys of this cluster that another program has written."""
+    """Report keys of this cluster that have the wrong Redis type, as another program wrote them.
+
+    `subject` names the server in the findings.
+    """
     findings = []
     for key, kind in keys.kinds.items():
         stored_type = str(await client.type(key))
@@ -135,7 +138,10 @@ async def _check_keys(subject: str, client: Redis, keys: Keys) -> list[Finding]:
 
 
 async def _check_write(subject: str, client: Redis, keys: Keys) -> list[Finding]:
-    """Test that a server accepts writes: write a key, read it back, and remove it."""
+    """Test that a server accepts writes: write a key, read it back, and remove it.
+
+    Return no findings if that works. `subject` names the server in a finding.
+    """
     value = secrets.token_hex(8)
     key = f"{keys.probe}:{value}"  # another check may run at the same time
     await client.set(key, value, px=_PROBE_MS)
@@ -150,7 +156,11 @@ async def _check_write(subject: str, client: Redis, keys: Keys) -> list[Finding]
 async def _check_other_primaries(
     link: RedisLink, cluster: str, record: ClusterRecord | None
 ) -> list[Finding]:
-    """Check the other servers of a Redis Cluster, which hold only parts of the shared data."""
+    """Check the servers of a Redis Cluster that hold shared data, but not the cluster's state.
+
+    `link` connects to the server with that state, which is checked elsewhere. The result is empty
+    if the store is not a Redis Cluster.
+    """
     if record is None or record.data_layout.is_own_store or link.url.kind != "cluster":
         return []
     findings: list[Finding] = []

@@ -23,8 +23,8 @@ async def report_failing_commands(
 ) -> None:
     """Keep reporting to the store which of an agent's configured commands cannot be run.
 
-    `find` is called regularly in a thread, and returns an error for each such command. This runs
-    until it is cancelled.
+    `name` is the name of the agent's node. `find` is called regularly in a thread, and returns an
+    error for each such command. The reporting continues until it is cancelled.
     """
     reported = None
     while True:

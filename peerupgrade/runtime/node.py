@@ -552,7 +552,10 @@ class Node(OldNode):
     def _answer(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
         """Return whether the version `wanted` is active, without using the cached answers.
 
-        This is the slow path of `is_active`, which is correct in any state of the node.
+        This is the slow path of `is_active`, which is correct in any state of the node. With
+        `provisional`, a version also counts while it is on trial, before the acting version rises.
+        `fallback` is the answer of a node in a short-lived container that does not know the acting
+        version yet.
         """
         behaviour = self._application.guards.current or self._behaviour()
         self._warn_if_elsewhere()
@@ -1015,6 +1018,9 @@ class Node(OldNode):
     def installed_changed(self, installed: str, lowest_supported: str | None = None) -> None:
         """Report that another version is installed on this node now.
 
+        `lowest_supported` is the oldest version that the new release supports. By default, the
+        setting of that name applies.
+
         Raises:
             ConfigError: A version cannot be read, or the two contradict each other. Nothing changes
                 then.
@@ -1077,8 +1083,8 @@ class Node(OldNode):
     def _note_types(self, keeps_types: bool) -> None:
         """Log when shared data begins to store values such as dates with their types, not as text.
 
-        That happens only once every node has a release of peerupgrade that supports it, so a test
-        on one node cannot show the change.
+        `keeps_types` says whether values are stored in that way now. They are only once every node
+        has a release of peerupgrade that supports it, so a test on one node cannot show the change.
         """
         lacked_types, self._lacks_types = self._lacks_types, not keeps_types
         if lacked_types and keeps_types:

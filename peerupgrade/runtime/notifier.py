@@ -109,7 +109,8 @@ class Notifier:
     async def _tell(self, notification: Notification, note: Notified) -> None:
         """Send a notification, and note in the store that it was sent or has failed.
 
-        A failed notification is repeated later, and does not delay newer ones.
+        `note` has the entries to save in the store, which mark the notification as handled. A
+        failed notification is repeated later, and does not delay newer ones.
         """
         if not self._is_master():
             return

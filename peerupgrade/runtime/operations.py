@@ -285,7 +285,11 @@ class Operations:
     def _local_blockers(
         self, failure: replies.Failed | None, live: bool, now_ms: int
     ) -> list[Blocker]:
-        """Find the obstacles to an upgrade that only this node can see, such as a store outage."""
+        """Find the obstacles to an upgrade that only this node can see, such as a store outage.
+
+        `failure` is the store's current failure, or None if it works. `live` says whether the store
+        has answered, which it may do even while it refuses writes.
+        """
         now_s = self.ports.clock.now_s()
         since_s = None if failure is None else (self._store_failing_since_s or now_s)
         self._store_failing_since_s = since_s
@@ -326,7 +330,8 @@ class Operations:
         """Wait up to `timeout_s` for a cluster state whose change counter is above `revision`.
 
         Return the newest cluster state that the node has saved on its disk, even after a timeout. A
-        state that is not saved yet does not count, because the node does not act on it.
+        state that is not saved yet does not count, because the node does not act on it. The result
+        is None if the node has not saved any state.
         """
 
         def is_newer() -> bool:
@@ -361,7 +366,10 @@ class Operations:
     # --- commands ---------------------------------------------------------------------------------
 
     async def notify(self, text: str, by: str) -> dict[str, str]:
-        """Send each receiver a test notification; return each one's error, or "" on success."""
+        """Send each receiver a test notification; return each one's error, or "" on success.
+
+        The result is keyed by the receiver's name. `by` names the operator who sends the test.
+        """
         now_ms = self._store_now_ms()
         message = Notification(id=f"test {now_ms}", event="test", text=text, by=by, at_ms=now_ms)
         failed = {
@@ -471,6 +479,9 @@ class Operations:
     async def exclude(self, name: str, by: str, reason: str, confirm_stopped: bool) -> None:
         """Remove a member, so that the cluster no longer waits for it.
 
+        `by` names the operator. `confirm_stopped` says whether the operator has checked that the
+        member's process no longer runs.
+
         Raises:
             UnknownMemberError: There is no member of this name.
             RefusedError: A rule forbids the removal, for example because the member may still run.
@@ -511,6 +522,8 @@ class Operations:
 
     async def rehearse(self, version: str, sample: int = 1000) -> list[Rehearsal]:
         """Try converting a sample of the shared data to `version`, without writing anything.
+
+        Up to `sample` records of each collection are tried, and there is one result per collection.
 
         Raises:
             RefusedError: This node lacks the conversion functions. The hint names nodes that have

@@ -81,7 +81,8 @@ class StoreCopy:
     def read(self, now_s: float, snapshot: Snapshot | None) -> None:
         """Replace the copy with a new snapshot, then apply the broadcasts from during the read.
 
-        Pass None if the read has failed.
+        `snapshot` is what the caller has just read from the store, or None if that read has failed.
+        After a failure, the old copy is kept and marked as outdated.
         """
         later, self._later = self._later or (), None
         if snapshot is None:

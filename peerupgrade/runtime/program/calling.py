@@ -27,6 +27,8 @@ _PAUSE_S = 0.5
 def check_callback(what: str, callback: object) -> None:
     """Check that a decorator was applied to a function.
 
+    `what` is the name of the decorator, such as `on_acting`, for the error message.
+
     Raises:
         ConfigError: `callback` is not callable.
     """
@@ -62,14 +64,20 @@ class _Watch:
         self._thread: threading.Thread | None = None
 
     def begin(self, where: _Where) -> None:
-        """Start watching an event loop for blocking, because a callback begins to run in it."""
+        """Start watching an event loop for blocking, because a callback begins to run in it.
+
+        `where` is the event loop together with the id of its thread.
+        """
         self._running[where] = self._running.get(where, 0) + 1
         if self._thread is None:
             self._thread = threading.Thread(target=self._run, name="peerupgrade-watch", daemon=True)
             self._thread.start()
 
     def end(self, where: _Where) -> None:
-        """Note that a callback has ended; once none runs, its event loop is no longer watched."""
+        """Note that a callback has ended; once none runs, its event loop is no longer watched.
+
+        `where` is that event loop together with the id of its thread.
+        """
         self._running[where] -= 1
         if not self._running[where]:
             del self._running[where]

@@ -188,7 +188,8 @@ class Guards:
     def oldest(self, keep: Behaviour | None, node: str) -> str:
         """Describe the oldest running request or job that uses a version other than `keep`.
 
-        Return "" if there is none. If `keep` is None, all running requests and jobs count.
+        Return "" if there is none. If `keep` is None, all running requests and jobs count. `node`
+        is the name of this node, which the description mentions.
         """
         for operation in tuple(self._operations):
             if operation.behaviour != keep:

@@ -293,7 +293,9 @@ class Hooks:
     async def run(self, effect: RunHooks, store: Store) -> None:
         """Run the application's once-per-upgrade functions that are due and have not finished.
 
-        The first error ends the run and is raised.
+        `effect` says which versions are due, and whether to run the functions that precede the rise
+        of the acting version or those that follow it. Their progress is saved in `store`. The first
+        error ends the run and is raised.
         """
         reply = await store.call(ReadSnapshot())
         if not isinstance(reply, SnapshotRead):

@@ -32,6 +32,9 @@ class SwitchCallbacks:
         self._on_acting.append(callback)
 
     async def run(self, version: Version, previous: Version | None) -> None:
-        """Run all callbacks for a change of version. The first error ends the run and is raised."""
+        """Run all callbacks for a change of version. The first error ends the run and is raised.
+
+        `previous` is the version that the node has behaved as so far, or None if there is none.
+        """
         for callback in self._on_acting:
             await call(callback, str(version), str(previous) if previous else None)

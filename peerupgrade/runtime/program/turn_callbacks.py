@@ -202,6 +202,9 @@ class TurnCallbacks:
     ) -> tuple[StepOutcome, str]:
         """Run one step of the node's upgrade, or check whether an interrupted one was completed.
 
+        `order` names the step, and says which of the two to do. The step's callback can call
+        `report_wait` to tell operators what it is waiting for.
+
         Returns:
             The outcome, and the text that the callback has returned for operators.
 

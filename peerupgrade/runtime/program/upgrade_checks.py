@@ -47,7 +47,11 @@ class UpgradeChecks:
         self._measures[check.name] = (check, measure)
 
     async def measure(self, node: str, others: Sequence[str]) -> dict[str, Sample]:
-        """Take one sample for each check on `node`, and on `others` if the check compares nodes."""
+        """Take one sample for each check on `node`, and on `others` if the check compares nodes.
+
+        `node` is the name of the upgraded node, and `others` are the names of the nodes to compare
+        it with. The result is keyed by the name of the check.
+        """
         samples = await asyncio.gather(
             *(
                 _sample(measure, node, others if check.at_most_times is not None else ())
