@@ -85,8 +85,9 @@ class Boards:
     def _everything_again(self, viewer: asyncio.Queue[Board | None], changes: Board) -> Board:
         """Empty the queue of a slow viewer of the live page; return the whole state instead.
 
-        The result also lists the members that have left according to the discarded updates, because
-        the viewer would otherwise keep showing them.
+        `changes` is the newest update, which no longer fitted into the queue. The result also lists
+        the members that have left according to the discarded updates, because the viewer would
+        otherwise keep showing them.
         """
         missed = [*(viewer.get_nowait() for _ in range(viewer.qsize())), changes]
         gone = {name for board in missed if board is not None for name in board.gone}
@@ -95,7 +96,10 @@ class Boards:
 
 
 def _put(viewer: asyncio.Queue[Board | None], board: Board | None) -> None:
-    """Queue a message for a viewer; if the queue is full, discard the unread messages first."""
+    """Queue a message for a viewer; if the queue is full, discard the unread messages first.
+
+    A `board` of None ends the viewer's stream of updates for the live page.
+    """
     if viewer.full():
         while not viewer.empty():
             viewer.get_nowait()
@@ -111,7 +115,10 @@ class _Latest:
     _quiet: int = 0
 
     def update(self, view: NodeView, report: ClusterReport) -> Board | None:
-        """Update the state from a cluster report; return the changes, or None without any."""
+        """Update the state from a cluster report, and return the changes to send to viewers.
+
+        If nothing has changed, the result is usually None, and now and then an empty update.
+        """
         status, gossip = view.status(), view.gossip()
         before, known = self.board, self._members
         self._members = dict(self._convert(report, newest_record(report, status), gossip))

@@ -89,7 +89,9 @@ def make_headline(
 ) -> Headline:
     """Summarize the cluster in one line that says whether an operator must act.
 
-    `blockers` is None if they are not known.
+    `blockers` are the reasons why an upgrade waits, or None if they are not known. `rollout` is the
+    node-by-node upgrade in progress, if any. If there is neither a blocker nor a rollout to report,
+    the line names those `members` that are not serving.
     """
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")

@@ -45,7 +45,10 @@ class Running:
 
 
 def publish(cluster: str, name: str, url: str, token: str, certificate: str = "") -> Path | None:
-    """Let commands on this machine find the node of this process.
+    """Write a file that tells commands on this machine how to reach the node of this process.
+
+    `token` is the access token of the node's HTTP API. `certificate` is the path of its TLS
+    certificate, or "" if it has none.
 
     Returns:
         The path of the written file, for `withdraw`, or None if another running process has
@@ -69,6 +72,8 @@ def publish(cluster: str, name: str, url: str, token: str, certificate: str = ""
 
 def write_private_file(name: str, text: str) -> Path:
     """Write a file that only this user can read, and return its path.
+
+    The file is called `name`, and is in the private directory that lists this user's running nodes.
 
     Raises:
         ConfigError: Another user owns the directory or can enter it.

@@ -131,7 +131,11 @@ def _old_fields(kind: type) -> Mapping[str, str | _Value]:
 
 
 def rename_parameters(kind: Any, given: Any) -> Any:
-    """Translate the parameters of a request from the names of older releases to current ones."""
+    """Translate the parameters of a request from the names of older releases to current ones.
+
+    `kind` is the class of the request. `given` has the decoded parameters, and is changed in place
+    and returned.
+    """
     if not isinstance(given, dict):
         return given
     for old, new in _REQUESTS.get(kind, {}).items():

@@ -158,7 +158,11 @@ def _moment(area: _Area, at_ms: float, words: str) -> Iterator[str]:
 
 
 def _curve(area: _Area, kind: str, times_ms: Sequence[float]) -> Iterator[str]:
-    """Yield an SVG step curve of how many members had reached a phase at each moment."""
+    """Yield an SVG step curve of how many members had passed one stage of a version switch.
+
+    `times_ms` has the time at which each member passed it, in ascending order. `kind` is the
+    curve's CSS class.
+    """
     if not times_ms:
         return
     segments = [f"M{area.x(times_ms[0]):.1f},{area.bottom}"]

@@ -332,7 +332,11 @@ def _is_draining(member: Member) -> bool:
 def _with_state(
     member: members.Member, program: Service | None, last_contact_ms: int
 ) -> members.Member:
-    """Return a member with its worst known state, such as "failed", and the time it began."""
+    """Return a member with its worst known state, such as "failed", and the time it began.
+
+    `program` is the condition of the member's program, or None if the store does not know the
+    member. `last_contact_ms` is when an unreachable member was last heard, or 0.
+    """
     state, since_ms = member.membership, member.changed_at_ms
     if member.gossip_state in ("suspected", "failed"):
         state, since_ms = member.gossip_state, last_contact_ms
@@ -384,7 +388,11 @@ def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
 
 
 def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachability:
-    """Describe whether the answering node can reach another node by direct packets (gossip)."""
+    """Describe whether the answering node can reach another node by direct packets (gossip).
+
+    `seen` is what the answering node knows about the other one, or None if it knows nothing.
+    `gossips` says whether the answering node takes part in gossip at all.
+    """
     if seen is None:
         return members.Reachability(gossip_state="unknown" if gossips else None)
     condition = seen.heartbeat.condition
@@ -538,7 +546,10 @@ def timeline_response(timeline: RolloutTimeline | None) -> upgrade.Timeline:
 
 
 def plan_response(report: ClusterReport, plan: Plan, no_rehearsal: str) -> upgrade.UpgradePlan:
-    """Build the response of `/v1/upgrade/plan`, which says what an upgrade would do."""
+    """Build the response of `/v1/upgrade/plan`, which says what an upgrade would do.
+
+    `no_rehearsal` says why no sample of the shared data was converted as a trial, or is empty.
+    """
     return upgrade.UpgradePlan.of(
         plan,
         **freshness(report),
@@ -586,7 +597,8 @@ def downgrade_response(
 ) -> upgrade.DowngradePlan:
     """Build the response of `/v1/downgrade/plan`: whether the cluster can return to `version`.
 
-    `strategy` is None if nothing is to be installed.
+    `strategy` has the options for installing that version node by node. It is None if only the
+    acting version is to be lowered, and nothing installed.
     """
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
@@ -607,7 +619,11 @@ def downgrade_response(
 def deployment_response(
     report: ClusterReport, versions: tuple[Version, Version], deployment: Deployment
 ) -> upgrade.Deployment:
-    """Build the response of `/v1/can-deploy`: whether a node with these versions could join."""
+    """Build the response of `/v1/can-deploy`: whether a node with these versions could join.
+
+    `versions` are the node's installed and its lowest supported version. `deployment` is the
+    decision that the response reports.
+    """
     record = report.snapshot.record if report.snapshot is not None else None
     installed, lowest = versions
     refusal = deployment.refusal

@@ -429,6 +429,8 @@ class Handlers:
     ) -> tuple[Version, Version | None, list[str]]:
         """Parse the version of a release, and find the oldest version that this release supports.
 
+        `lowest` is that oldest version if the request gives it. Otherwise the node is asked.
+
         Returns:
             The version, the lowest supported version if it was given or the node can tell, and a
             list of warnings. There is a warning if the node's `lowest_supported_command` fails,

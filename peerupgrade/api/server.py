@@ -118,7 +118,8 @@ async def _read_parameters(request: web.Request, endpoint: Endpoint[Any, Any, An
 def _said(part: str, error: msgspec.ValidationError) -> str:
     """Return a readable message for a validation error in a request's query or body.
 
-    The message must also suit users of the command line, who see it if an argument is invalid.
+    `part` names the part of the request that is invalid. The message must also suit users of the
+    command line, who see it if an argument is invalid.
     """
     length_error = _LENGTH.fullmatch(str(error))
     if length_error is None:
@@ -129,7 +130,11 @@ def _said(part: str, error: msgspec.ValidationError) -> str:
 
 
 def _signed(parameters: Any, token: str) -> Any:
-    """Append the token's name to a request's `by` field, since a client can claim any author."""
+    """Append the token's name to a request's `by` field, since a client can claim any author.
+
+    `token` is the name of the access token, not its secret. Return a changed copy of `parameters`,
+    or the original if there is no author or the token has no name.
+    """
     author = getattr(parameters, "by", "")
     if not author or not token:
         return parameters

@@ -89,7 +89,11 @@ def ending_with(word: str) -> list[str]:
 
 
 def add_commands(app: App) -> None:
-    """Register all commands in order, grouping those with the same first word below it."""
+    """Register all commands with the command-line application, in the order of its help.
+
+    Commands with the same first word, such as `upgrade start` and `upgrade plan`, become
+    subcommands of that word.
+    """
     places = count()
     for title, commands in GROUPS.items():
         group, nouns = Group.create_ordered(title), dict[str, App]()

@@ -75,7 +75,10 @@ def _paragraphs() -> Iterator[str]:
 
 
 def _public(thing: Any, import_line: str) -> Iterator[str]:
-    """Yield the Markdown paragraphs that document a function, or a class with its methods."""
+    """Yield the Markdown paragraphs that document a function, or a class with its methods.
+
+    `import_line` is the import statement that is shown above the signature.
+    """
     name = thing.__name__
     if name == "Settings":
         yield from _settings(thing, import_line)
@@ -173,7 +176,10 @@ def _parameters(signature: inspect.Signature) -> Iterator[str]:
 
 
 def _annotation(separator: str, annotation: object) -> str:
-    """Return `separator` and a type annotation, or "" if it is missing or uses private names."""
+    """Return a type annotation as text for a signature, preceded by `separator`, such as ": ".
+
+    The result is "" if the annotation is missing or uses private names.
+    """
     if annotation is inspect.Signature.empty:
         return ""
     text = annotation if isinstance(annotation, str) else inspect.formatannotation(annotation)

@@ -149,7 +149,11 @@ class Control(Target):
     async def finish(
         self, client: Client, upgrade: Upgrade, message: str, goal: Goal | None = None
     ) -> int:
-        """Print a command's result or, with `--wait`, follow the rollout; return the exit code."""
+        """Print a command's result or, with `--wait`, follow the rollout; return the exit code.
+
+        `message` is the result to print, and `upgrade` is the node's response to the command.
+        `goal` says which rollout to follow; by default, that is the running one, or else the last.
+        """
         if self.waits:
             print_message(message)
             return await _wait_for(goal or goal_of(upgrade), self, client, upgrade, self.timeout)
@@ -169,6 +173,9 @@ class Control(Target):
 
         This lets a pipeline repeat a command such as `upgrade start --wait`, although the cluster
         refuses to start the same rollout twice. `rule` is the id of the reason for the refusal.
+
+        `version`, `left_out` (the nodes to skip) and `prepare_only` describe the rollout that the
+        command asked for. They are compared with the existing rollout.
 
         Returns:
             The exit code, or None if the refusal stands.
@@ -510,6 +517,9 @@ async def _goal_of_repeated(
     Return what `--wait` should wait for, and the current state of the upgrade. Return None if the
     command asked for another rollout, or was refused for another reason. `rule` is the id of the
     reason for the refusal.
+
+    `version`, `left_out` (the nodes to skip) and `prepare_only` describe what the command asked
+    for.
     """
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
         return None

@@ -145,7 +145,7 @@ class TopScreen:
 def _cut(lines: list[Line], count: int, more: list[Line]) -> list[Line]:
     """Cut lines to at most `count`, ending with the notice `more` if some are left out.
 
-    The first line takes precedence over the notice.
+    If there is not enough room for both the first line and the notice, the first line is kept.
     """
     if len(lines) <= count:
         return lines

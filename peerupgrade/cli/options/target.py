@@ -91,7 +91,10 @@ class Target(AskedNode):
         return self.json or self.output == "json"
 
     def printed_json(self, client: Client) -> bool:
-        """If the user asked for JSON, print the client's latest response and return True."""
+        """If the user asked for JSON, print the client's latest response and return True.
+
+        Otherwise print nothing and return False, so that the caller prints its own text.
+        """
         if self.as_json:
             print(msgspec.json.format(client.received, indent=2).decode())
         return self.as_json

@@ -150,7 +150,11 @@ def _command() -> list[str]:
 
 
 def _unit(settings: Path, user: str, command: list[str], needed: list[Path]) -> str:
-    """Return the systemd unit of the package, adapted to this command, settings file and user."""
+    """Return the text of the bundled systemd unit, adapted to this command, settings and user.
+
+    `needed` lists the files that the agent must be able to read. If the unit's sandbox would hide
+    one of them, for example in /home or /tmp, that protection is relaxed.
+    """
     text = (files("peerupgrade") / "deploy" / "peerupgrade.service").read_text("utf-8")
     changes = {
         "/opt/peerupgrade/bin/peerupgrade": " ".join((_quoted(command[0]), *command[1:])),

@@ -30,9 +30,10 @@ _ON_UNHEALTHY = {
 
 
 def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bool = False) -> None:
-    """Print why an upgrade waits, with age, evidence and remedy, merging equal blockers.
+    """Print each reason why an upgrade waits (a blocker), with its age, evidence and remedy.
 
-    With `apart`, an empty line precedes each.
+    A reason that applies to several nodes is printed once. With `apart`, an empty line precedes
+    each reason.
     """
     for concern in find_concerns(blockers):
         if apart:
@@ -89,7 +90,7 @@ def repartition_text(change: Repartition) -> str:
 
 
 def progress_bar(share: float | None) -> str:
-    """Draw a progress bar with its percentage; `share` is from 0 to 1."""
+    """Return a progress bar with its percentage for a `share` from 0 to 1, or "-" for None."""
     if share is None:
         return "-"
     done = int(share * _BAR_CHARS)

@@ -47,7 +47,8 @@ async def headline_text(
 def without_errors(text: str, rollout: Rollout, told: str, where: str) -> str:
     """Replace long node errors in `text` by "see above" or "see below", to avoid repeating them.
 
-    `told` is the text that already shows the errors, and `where` is its place on the screen.
+    `told` is the text that already shows the errors, and `where` is its place on the screen:
+    "above" or "below". The errors to look for are those of the nodes in `rollout`.
     """
     for member in rollout.members:
         if member.step is not None:  # an older master's text has the exact name of the step
@@ -109,7 +110,7 @@ def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
 
 
 class Delays:
-    """Finds out which reasons for a rollout's waiting persist, so that `--wait` can print them.
+    """Tracks why a rollout is waiting, so that `--wait` prints only the reasons that last.
 
     Urgent reasons always count. Others, such as a period without upgrades, count only while no node
     is being upgraded.

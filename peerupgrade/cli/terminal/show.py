@@ -38,6 +38,8 @@ def print_message(text: str) -> None:
 def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
     """Ask a question on the terminal, and return whether the answer is yes.
 
+    Pass False as `may_ask` if a prompt is not acceptable, as when the command prints JSON.
+
     Raises:
         ConfigError: There is no terminal, or `may_ask` is False.
     """
@@ -108,7 +110,10 @@ def split_rows(
 
 
 def print_hidden(counts: Mapping[str, int]) -> None:
-    """Say how many nodes of each kind a table has left out."""
+    """Print how many nodes a shortened table has left out; print nothing if `counts` is empty.
+
+    `counts` maps a word that describes such nodes, such as their state, to their number.
+    """
     if counts:
         kinds = ", ".join(f"{count} {plain(kind)}" for kind, count in counts.items())
         print(f"not shown: {kinds}; -o json lists every node")

@@ -22,7 +22,7 @@ def yes_no(value: bool | None) -> str:
 
 
 def span(seconds: float | None) -> str:
-    """Format a duration in its two largest units, as in `2h 5m`."""
+    """Format a duration in its two largest units, as in `2h 5m`; "-" for None."""
     if seconds is None:
         return "-"
     if seconds < 10:

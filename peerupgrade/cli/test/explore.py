@@ -110,7 +110,11 @@ class _Progress:
 def _with_violations(
     searched: Iterable[tuple[str, Result]], *, json: bool
 ) -> Iterable[tuple[str, Result]]:
-    """Yield each explored cluster's name and result, and print the outcome as it arrives."""
+    """Yield each explored cluster's name and result, and print the outcome as it arrives.
+
+    If an invariant was broken, the events that led there are printed too. With `json`, they go to
+    stderr, so that stdout has only the JSON output.
+    """
     from peerupgrade.sim.explorer.search import story
 
     for name, result in searched:
