@@ -56,6 +56,8 @@ CurrentWriter: TypeAlias = Callable[[], tuple[Origin, Version] | None]
 log = logging.getLogger("peerupgrade")
 
 _RETRY = "read the record again and retry the write once the node operates"
+_STALE_CAUSES = {"acting": "the acting version has changed", "member": "it is no longer a member"}
+_SERVER_BEHIND = "the server of this data has not caught up with the cluster"
 _ATTEMPTS = 5  # attempts at a write that the store refuses as outdated
 _CHANGES_MAX = 50_000
 _MIB = 2**20
@@ -308,9 +310,9 @@ class Collection:
                     " '{ann}:1' and '{ann}:2', or write them one by one",
                 )
             case Stale(reason):
-                what = "the acting version has risen" if reason == "acting" else "it was excluded"
+                cause = _STALE_CAUSES.get(reason, _SERVER_BEHIND)
                 raise StaleVersionError(
-                    f"node {origin.id!r} can no longer write at {operating}: {what}",
+                    f"node {origin.id!r} can no longer write at {operating}: {cause}",
                     hint=_RETRY,
                 )
             case _:

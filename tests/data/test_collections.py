@@ -10,6 +10,7 @@ from redis.asyncio import Redis
 import peerupgrade
 from peerupgrade import ConflictError, DataError, StaleVersionError, UnavailableError
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.core.messages.replies import Stale
 from peerupgrade.core.messages.requests import ReleaseHold, Resolve, Scan, SetHold
 from tests.data.conftest import Cluster, register_1, register_2
 
@@ -272,6 +273,26 @@ async def test_a_write_under_an_old_acting_version_is_refused(cluster):
     with pytest.raises(StaleVersionError, match=r"can no longer write at 1\.0"):
         await notes.put("k", "late")
     assert await other.collection("notes").get("k") is None
+
+
+@pytest.mark.parametrize(
+    ("reason", "cause"),
+    [
+        ("acting", "the acting version has changed"),  # it also falls, in a downgrade
+        ("member", "it is no longer a member"),
+        ("fence", "the server of this data has not caught up with the cluster"),
+    ],
+)
+async def test_a_refused_write_names_its_cause(cluster, reason, cause):
+    node = await cluster.start("a", "1.0", register_1)
+    notes = node.collection("notes")
+
+    async def refuse(_request):
+        return Stale(reason)
+
+    notes._access = type(notes._access)(refuse, node._current_writer, node._application.latency)
+    with pytest.raises(StaleVersionError, match=cause):
+        await notes.put("k", "late")
 
 
 async def test_a_connection_that_breaks_is_one_error_for_everything_under_way_on_it(
