@@ -30,7 +30,7 @@ async def test_a_node_says_that_its_store_is_down(cluster, caplog):
     cluster.store.down = True
     await waiting(cluster)
     (said,) = warnings(caplog)
-    assert said.startswith("a: Waiting for the store. Start it")
+    assert said.startswith("a: Waiting for the store. If it does not answer, start it")
 
 
 async def test_a_wait_for_a_version_is_told_once(cluster, caplog):

@@ -26,8 +26,9 @@ def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
     status, view = node_status(node, now), node.membership.view
     if status.store_failure:
         return (
-            "Waiting for the store. Start it, or check the setting `store` and the network; the"
-            f" node then continues by itself. The last error: {status.store_failure}"
+            "Waiting for the store. If it does not answer, start it, or check the setting `store`"
+            " and the network; the node then continues by itself."
+            f" The last error: {status.store_failure}"
         )
     if view is None:
         return ""
