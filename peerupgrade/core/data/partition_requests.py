@@ -335,9 +335,10 @@ def is_elsewhere(cursor: str, following: str) -> bool:
 
 
 def _position(cursor: str, first: Layout, record: ClusterRecord) -> _Position:
-    """Decode the cursor of a scan into its partitions and the position in each.
+    """Decode the cursor of a scan of shared data into its partitions and the position in each.
 
-    A scan that is just starting begins with the partitions of the layout `first`.
+    A layout is one division of the data into partitions. A new scan begins with the layout `first`;
+    `record` has the layouts that a cursor can name.
     """
     if cursor == _START:
         return _first_places(first)
@@ -392,9 +393,9 @@ def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
     """
     if not record.is_moving:
         return Failed("no records are being moved")
-    now, earlier = record.layouts
+    layout, earlier = record.layouts
     pages, failure = yield from _read_pages(request, earlier)
-    copied = yield from _copy_all(pages, now)
+    copied = yield from _copy_all(pages, layout)
     removals = [
         Question(
             page.place,
@@ -431,20 +432,20 @@ def _read_pages(
     return pages, failure
 
 
-def _copy_all(pages: Sequence[_Page], now: Layout) -> Dialogue[set[tuple[str, str]]]:
+def _copy_all(pages: Sequence[_Page], layout: Layout) -> Dialogue[set[tuple[str, str]]]:
     """Copy documents to their new partitions, and return those that are now safely there.
 
-    `pages` were read from the old partitions, and `now` is the new division of the data. The result
-    has the collection and key of each copy that the replicas have confirmed.
+    `pages` were read from the old partitions, and `layout` is the new division of the data. The
+    result has the collection and key of each copy that the replicas have confirmed.
     """
     copies: dict[tuple[str, Place | None], list[tuple[str, StoredDocument | None]]] = {}
     for page in pages:
         for key, stored in page.found.documents:
-            copies.setdefault((page.collection, now.place_of(key)), []).append((key, stored))
+            copies.setdefault((page.collection, layout.place_of(key)), []).append((key, stored))
     if not copies:
         return set()
     replies = yield [
-        Question(place, Import(collection, now.number, tuple(documents)))
+        Question(place, Import(collection, layout.number, tuple(documents)))
         for (collection, place), documents in copies.items()
     ]
     copied, outdated = set[tuple[str, str]](), list[Place | None]()

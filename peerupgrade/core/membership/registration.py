@@ -80,14 +80,16 @@ class Stray(Struct, frozen=True):
 class Registration:
     """What a node knows about its registration in the store.
 
+    Whenever the store may have lost writes, it is verified against the state that the nodes have
+    saved. Each such verification has an id.
+
     Attributes:
         registered: Whether the store has this process as a member.
         member_state: Whether the node serves, waits on standby or is out of service.
         admit_again: Whether the node must be admitted again, for example with other versions.
-        attached_in: The store is checked whenever it may have lost writes. This identifies the last
-            check for which the node sent the state from its disk.
-        confirmed: Identifies the latest such check at the time when the store confirmed this
-            registration.
+        attached_in: The id of the last verification for which this node sent its saved state.
+        confirmed: The id of the latest verification when the store confirmed this registration; -1
+            if it has not. The node reports again if the cluster record has another id.
         refused_at: The cluster record under which a request was refused. The request is not
             repeated until the record changes.
         reported: The state that the store has confirmed.

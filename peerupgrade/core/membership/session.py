@@ -64,7 +64,11 @@ _NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
 class Membership(Following):
-    """A node's membership: handles the inputs and the store's replies that concern it."""
+    """Keeps a node registered in its cluster, from its start until it stops.
+
+    It handles events, such as a newly installed release, and the store's replies. It returns what
+    the node must do then, such as sending a request or saving its state.
+    """
 
     __slots__ = ()
 

@@ -246,7 +246,8 @@ def before_step(version: Version, since_ms: int, action: str, *, is_passing: boo
 def migration(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
     """A migration is not finished.
 
-    `action` is the advice for operators, and `is_passing` says whether the wait will probably end
+    The result tells operators that the upgrade waits, because the migrations of `version` have not
+    begun. `action` is the advice for them, and `is_passing` says whether the wait will probably end
     by itself.
     """
     evidence = f"the migrations of {version} have not begun"
