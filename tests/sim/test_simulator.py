@@ -98,6 +98,7 @@ def test_seeds_that_once_failed(seed, what):
         (49000223, "a slot that no replica had confirmed was judged when its owner asked again"),
         (49100109, "a node with a lease was cut off while a copy of its machine started"),
         (49104155, "a program that crashed after 48 s needed longer to be healthy than a run had"),
+        (56001801, "the clock of the master jumped, and it ended a bake time early"),
         (43000611, "a node wakes up with a slot that was wiped from a store with a replica"),
     ],
 )

@@ -83,6 +83,15 @@ _REFUSED_PAUSE_S_MAX = 5.0
 _REACHABILITY_POLL_S = 0.5
 _ANSWERED = (DecisionKind.FLOOR, DecisionKind.RAISED)  # every member answers these commits
 _ANSWERS_S = 0.1  # after this time, the master decides although answers are missing
+# These decisions begin or end a wait before a raise, which cannot be undone. The master makes them
+# only right after it has read the store's clock, because its own clock may drift or jump.
+_TIMED = (
+    DecisionKind.BAKE_BEGAN,
+    DecisionKind.BAKED,
+    DecisionKind.PROBATION,
+    DecisionKind.PROBATION_PASSED,
+    DecisionKind.HOLD_ENDED,
+)
 _DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clock jump
 
 
@@ -470,7 +479,7 @@ class Master:
     # --- deciding ---------------------------------------------------------------------------------
 
     def store_now_ms(self, now: float) -> int:
-        """Estimate the time on the store's clock; the estimate is never ahead of it."""
+        """Estimate the store's clock from its last reading and this node's own clock."""
         if self.snapshot is None:
             return 0
         return self.snapshot.now_ms + int((now - self._read_at_s) * 1000)
@@ -496,6 +505,8 @@ class Master:
         trusted_s = self._unverified_since_s + self.quarantine_s
         if decision is not None and decision.kind is DecisionKind.VERIFIED and now < trusted_s:
             return [self.timers.set(Timer.DECIDE, trusted_s)]
+        if decision is not None and decision.kind in _TIMED and now > self._read_at_s:
+            return self._read(now)
         if decision is not None:
             return self._call(self._commit(snapshot, decision))
         self.must_hand_over = should_hand_over(snapshot, now_ms, unreachable)
