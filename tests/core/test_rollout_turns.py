@@ -157,6 +157,15 @@ def test_the_turn_of_a_member_that_has_left_ends():
     assert rollout_decision(replace(shown, slots={}), NOW_MS, ()).kind is DecisionKind.TURN_ENDED
 
 
+def test_the_slot_of_a_member_that_has_left_outlasts_its_turn():
+    """If the member returned to a turn without a slot, it would go down beside another one."""
+    shown = view(member("b"), slots=["a"], rollout=rollout(turn()))
+    ended = rollout_decision(shown, NOW_MS, ())
+    assert (ended.kind, ended.record.rollout.turns) == (DecisionKind.TURN_ENDED, ())
+    after = replace(shown, record=ended.record)
+    assert slot_request(after, NOW_MS, ()) == ReturnSlot("a", BY, SlotOutcome.GONE)
+
+
 def test_progress_of_another_turn_is_ignored():
     old = at(TurnStep.UNDRAIN, TurnState.ENDED, turn="3.8")
     shown = view(member("a", turn_progress=old), slots=["a"], rollout=rollout(turn()))

@@ -53,6 +53,14 @@ def test_a_task_goes_on_after_a_raise_that_its_member_has_joined_meanwhile():
     assert rollout_decision(raised, 1_000_000, ("a",)) is None
 
 
+@pytest.mark.parametrize(("task", "skipped"), [("patch", ("a",)), ("restart", ())])
+def test_a_member_that_leaves_during_its_task_is_left_out(task, skipped):
+    """It may not have run the task. But it can only return by starting again."""
+    given = replace(TASK, task=task, turns=(replace(TURN, task=task),))
+    ended = rollout_decision(view(member("b"), rollout=given), 1_000_000, ())
+    assert (ended.kind, ended.record.rollout.skipped) == (DecisionKind.TURN_ENDED, skipped)
+
+
 def test_what_a_task_cannot_do_is_refused():
     shown = view(member("a"))
     assert refused(shown, StartTask("restart", "ann", strategy=Strategy(bake_ms=1))) == (

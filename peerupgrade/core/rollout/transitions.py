@@ -24,6 +24,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
@@ -162,13 +163,20 @@ def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
     remaining time.
     """
     members, record = snapshot.members, snapshot.record
+    # A turn normally ends after its slot was returned. That of a member that is gone ends first:
+    # the member may come back at any moment, and must not find a turn without a slot (R29).
+    gone = {turn.node for turn in rollout.turns if turn.node not in members}
     over = [  # mutant: R29u
         turn
         for turn in rollout.turns
-        if is_over(members.get(turn.node), turn) and not has_slot(snapshot, turn.node)
+        if turn.node in gone
+        or (is_over(members[turn.node], turn) and not has_slot(snapshot, turn.node))
     ]
     if not over:
         return None
+    if gone and rollout.kind is RolloutKind.TASK:
+        # Such a member may not have run the task. If it came back, it would pass for done.
+        rollout = replace(rollout, skipped=tuple(sort_naturally({*rollout.skipped, *gone})))
     names = {turn.node for turn in over}
     completed = (turn for turn in over if not turn.abandoned and turn.node in members)
     done = [turn for turn in completed if turn.attempt == 1]
