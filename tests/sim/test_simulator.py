@@ -99,6 +99,10 @@ def test_seeds_that_once_failed(seed, what):
         (49100109, "a node with a lease was cut off while a copy of its machine started"),
         (49104155, "a program that crashed after 48 s needed longer to be healthy than a run had"),
         (56001801, "the clock of the master jumped, and it ended a bake time early"),
+        (56103901, "an excluded member returned to its turn, whose slot was already given back"),
+        (56101990, "a member was excluded before its restart, and was then started by hand"),
+        (56104297, "a new machine was blamed for a release that its predecessor had installed"),
+        (56100929, "between two wipes, another cluster left newer records in the partitions"),
         (43000611, "a node wakes up with a slot that was wiped from a store with a replica"),
     ],
 )

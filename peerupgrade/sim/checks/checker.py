@@ -437,6 +437,9 @@ class Checker:
         if record is None or record.acting is None:
             return
         is_other = record.generation != world.generation
+        if is_other:  # a limit that the guide states among the guarantees
+            formats = self.documents.formats(world.data_stores)
+            self.documents.foreign = {format_ for format_ in formats if format_ > record.acting}
         if is_other or (before is not None and record.layouts != before.layouts):
             self.documents.writes_lost(world.data_stores)
             self.documents.disputed = True

@@ -41,6 +41,8 @@ class DocumentCheck:
         disputed: Whether nodes may disagree on which servers hold the data, because a member has
             restored an older assignment after the store lost writes. Reads are not checked
             meanwhile.
+        foreign: The formats that a forgotten cluster has left in the partitions, and that the
+            restored cluster has not reached. Its nodes need not be able to read them.
     """
 
     newest: dict[str, int] = field(default_factory=dict)
@@ -48,6 +50,7 @@ class DocumentCheck:
     losses: int = 0
     judged: dict[str, StoredDocument] = field(default_factory=dict)
     disputed: bool = False
+    foreign: set[Version] = field(default_factory=set)
 
     def observe(self, stores: Sequence[SimStore], request: Request, reply: Reply) -> str | None:
         """Take note of a request about shared data, remembering the values of a successful write.
@@ -117,9 +120,10 @@ class DocumentCheck:
         """
         documents = _documents(stores)
         formats = self.formats(stores)
+        self.foreign &= formats
         if lasting:
             yield invariants.no_older_document(data, formats)
-            yield invariants.documents_readable(formats, operating)
+            yield invariants.documents_readable(formats - self.foreign, operating)
         for key in self.newest.keys() - documents.keys():
             yield invariants.no_write_lost(key, None, self.newest[key])
         for key, document in documents.items():

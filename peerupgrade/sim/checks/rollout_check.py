@@ -84,8 +84,9 @@ class RolloutCheck:
                 ran.add((order.progress.turn, order.progress.step, order.progress.attempt))
             case observed.Started(machine) if not machine.disk.token:
                 self.ran.pop(machine.place, None)
+                self.untried.pop(machine.place, None)  # it was on the disk that is lost
             case observed.Started(machine) if machine.disk.turn_progress is not None:
-                self._task_ran(machine, machine.disk.turn_progress)  # restarted by hand
+                self._started_by_hand(world, machine, machine.disk.turn_progress)
             case observed.StoreServed(
                 _, ReturnSlot(id=name, outcome=SlotOutcome.GONE) | Exclude(id=name), Done()
             ):
@@ -130,6 +131,12 @@ class RolloutCheck:
         work, untried = machine.disk.turn_progress, self.untried.pop(machine.place, None)
         if work is not None and untried is not None and untried[0] == work.turn:
             require(invariants.rejected_release_is_gone(machine.name, work, untried[1], acting))
+
+    def _started_by_hand(self, world: Kernel, machine: Machine, progress: TurnProgress) -> None:
+        """Count a start as the node's restart, if that was due or the node was excluded before."""
+        self._task_ran(machine, progress)
+        if progress.task == RolloutKind.RESTART and machine.name not in world.store.state.members:
+            self.ran_task[machine.name] = progress.turn
 
     def _task_ran(self, machine: Machine, progress: TurnProgress) -> None:
         if progress.task and progress.step is TurnStep.RESTART:
