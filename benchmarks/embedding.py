@@ -11,8 +11,8 @@ the application goes on answering requests.
 
 The peer for a gate is a feature flag of OpenFeature's provider that keeps its flags in memory.
 
-The goals for the loaded lines and for the start under aiohttp are not met. What remains loaded is
-what a node needs as a member and as master, and that is never loaded late: see
+Several goals are not met; the guide has the figures. The start is mostly spent on imports. What
+remains loaded is what a node needs as a member and as master, and that is never loaded late: see
 `peerupgrade/runtime/on_demand.py`.
 """
 
