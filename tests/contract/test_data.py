@@ -461,6 +461,19 @@ class TestConvert:
         assert (view.counts, view.converted) == ({"2.0": number}, number)
 
     @pytest.mark.asyncio
+    async def test_the_cursor_of_another_server_process_is_not_used(self, stage):
+        await stage.write(put("k"))
+        await raised(stage)
+        first = await convert(stage, Share)
+        for state in stage.states():
+            notes = state.collections["notes"]
+            notes.checkpoint = replace(notes.checkpoint, identity=base.GONE, cursor="7")
+        if not isinstance(stage.side, MemorySide):
+            about = stage.side.keys.data("notes")[1]
+            await stage.side.raw.hset(about, mapping={"identity": base.GONE, "cursor": "7"})
+        assert await convert(stage, Share) == first
+
+    @pytest.mark.asyncio
     async def test_nothing_to_do_where_there_is_no_collection(self, stage):
         await raised(stage)
         assert await convert(stage, NoShare) == NoShare("done")

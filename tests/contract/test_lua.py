@@ -61,12 +61,14 @@ def test_conditions_are_found_but_not_in_comments_and_strings():
 
 @pytest.mark.trial
 def test_every_branch_is_taken():
-    """Tests that draw their requests are left out, so that no branch depends on luck."""
+    """Only tests that send fixed requests count, so that no branch depends on luck.
+
+    Drawn requests are left out, and so are whole nodes, which reach some branches only in a race.
+    """
     by_chance = "any_sequence or any_record or test_replay or test_lua"
-    chosen = f"({server_id(SERVERS[0])} and not ({by_chance})) or (test_stored and not 0.2.0)"
+    chosen = f"{server_id(SERVERS[0])} and not ({by_chance})"
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.contract.lua_branches"]
-    command += ["-p", "no:cacheprovider", "-m", "not trial", "-k", chosen]
-    command += ["tests/contract", "tests/releases/test_stored.py"]
+    command += ["-p", "no:cacheprovider", "-m", "not trial", "-k", chosen, "tests/contract"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-5000:]
     assert "\n0 branches of the scripts were never taken" in done.stdout

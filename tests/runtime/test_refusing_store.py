@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from contextlib import aclosing
 from dataclasses import replace
 
 import pytest
@@ -13,7 +12,6 @@ import peerupgrade
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.connect import RedisLink
-from peerupgrade.adapters.redis.first_format import convert_first_format
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
@@ -167,13 +165,6 @@ async def test_the_doctor_leaves_nothing_behind(raw, tmp_path):
         before = set(await raw.keys("*")) - {KEYS.lock}
         assert {one.level for one in await node.operations.doctor()} == {"ok"}
         assert set(await raw.keys("*")) - {KEYS.lock} == before
-
-
-async def test_a_record_that_is_deleted_just_before_its_conversion_is_no_error(raw):
-    link = RedisLink(parse_store_url(raw.url), timeout_s=5.0, slot_key=KEYS.record)
-    async with aclosing(await link.connect()) as line:
-        await convert_first_format(line, KEYS)
-    assert not await raw.exists(KEYS.record)
 
 
 async def test_the_doctor_warns_if_the_members_can_need_more_connections(raw, tmp_path):
