@@ -34,7 +34,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, Slot
-from peerupgrade.core.model.record import Bake, UpgradeInProgress
+from peerupgrade.core.model.record import Bake, Probation, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.node import MastershipConfig, NodeCore
@@ -366,6 +366,22 @@ def test_a_wait_ends_by_the_stores_clock_if_the_masters_clock_is_fast(wait, kind
     assert wake_s == pytest.approx(71.0, abs=0.01)
     effects = read(master, master.decide(wake_s), replace(view, now_ms=1_060_000), wake_s)
     assert [commit.kind for commit in requested(effects)] == [kind]
+
+
+def test_a_probation_ends_by_the_stores_clock_if_the_masters_clock_is_fast():
+    strategy = Strategy(probation_ms=60_000)
+    trying = record(
+        "1.0",
+        floor=V("2.0"),
+        upgrade=UpgradeInProgress("1.0", 0),
+        rollout=Rollout("1.1", V("2.0"), "ann", "", 0, strategy, on_probation=True),
+        probation=Probation(V("2.0"), 1_000_000),
+    )
+    view = snapshot(trying, member("a", "2.0"))
+    master, _ = began(view)
+    assert not requested(read(master, master.decide(61.0), replace(view, now_ms=1_050_000), 61.0))
+    effects = read(master, master.decide(71.0), replace(view, now_ms=1_060_000), 71.0)
+    assert [commit.kind for commit in requested(effects)] == ["probation passed"]
 
 
 def test_a_bake_time_begins_by_the_stores_clock_if_the_masters_clock_is_slow():
