@@ -463,6 +463,28 @@ async def test_a_command_runs_on_every_node_that_has_it(agents):
     assert steps(agents, "a") == ["drain", "verify", "undrain"]
 
 
+async def test_a_retry_runs_the_task_on_a_node_that_was_left_out_after_it_failed(agents):
+    where = agents.directory
+    (where / "patch").write_text(f"test -e {where}/$1.ready && touch {where}/$1.patched\n")
+    (where / "a.ready").touch()
+    tasks = {name: {"task_commands": f"patch='sh {where}/patch {name}'"} for name in "ab"}
+    tasks["a"]["labels"] = "upgrade=last"
+    await form(agents, "a", "b", **tasks)
+    await agents.ask("a", "restart", "--task", "patch", "--failures", "1", "--soak", "1h")
+
+    async def states_after_the_failure():
+        rollout = (await agents.ask("a", "upgrade", "status"))[1]["rollout"]
+        states = {member["name"]: member["state"] for member in rollout["members"]}
+        return rollout["failed"] and states["b"] != "in_progress" and states
+
+    assert await eventually(states_after_the_failure) == {"a": "waiting", "b": "skipped"}
+    (where / "b.ready").touch()
+    assert (await agents.ask("a", "upgrade", "retry", "b"))[0] == ExitCode.OK
+    await agents.ask("a", "upgrade", "change", "--soak", "0s")
+    assert (await eventually(lambda: ended(agents, "a")))["last_task"]["skipped"] == []
+    assert sorted(path.stem for path in where.glob("*.patched")) == ["a", "b"]
+
+
 async def test_an_upgrade_can_be_rolled_back_after_a_restart_of_all_nodes(agents):
     await form(agents, "a", "b")
     await agents.ask("a", "hold", "--reason", "not yet")

@@ -11,6 +11,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, StartTask, apply_command
 from peerupgrade.core.rollout.members import pending_members, version_before
+from peerupgrade.core.rollout.progress import rollout_states
 from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
@@ -59,6 +60,9 @@ def test_a_member_that_leaves_during_its_task_is_left_out(task, skipped):
     given = replace(TASK, task=task, turns=(replace(TURN, task=task),))
     ended = rollout_decision(view(member("b"), rollout=given), 1_000_000, ())
     assert (ended.kind, ended.record.rollout.skipped) == (DecisionKind.TURN_ENDED, skipped)
+    begun = replace(DONE, step=TurnStep.DRAIN, state=TurnState.RUNNING, task=task)
+    back = view(member("a", turn_progress=begun), member("b"), rollout=ended.record.rollout)
+    assert rollout_states(back)["skipped"] == len(skipped)
 
 
 def test_what_a_task_cannot_do_is_refused():

@@ -20,6 +20,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.progress import rollout_states
 from peerupgrade.reference_model.store import decisions
 from tests.sim.rollouts import Rollouts, comes
 from tests.sim.scene import V
@@ -178,6 +179,26 @@ def test_cell(kind, event, listens):
     assert "".join(events).replace("R", "") == letters
     assert ("R" in events) == (acting == 2)
     assert all(KINDS[kind][2] in one.text for one in told if one.event == "rollout-ended")
+
+
+@pytest.mark.parametrize("kind", ["restart", "task"])
+def test_a_node_that_was_left_out_after_a_failure_runs_the_task_again_on_a_retry(kind):
+    scene = Cell(kind)
+    scene.steer(commands.ChangeRollout({"failures": 1, "soak_ms": 60_000}, "bob"))
+    scene.come_to("b", TurnStep.RESTART)
+    scene.cluster._own("b").rejects = "1.0"
+    comes(scene, lambda: scene.rollout.failed)
+    scene.cluster._own("b").rejects = ""
+    comes(scene, lambda: not scene.rollout.turns)
+    assert rollout_states(scene.snapshot) == {"skipped": 1, "waiting": 2}
+    scene.steer(commands.RetryNode("b", "bob"))
+    scene.steer(commands.PauseRollout("bob", "a resume forgets the failures"))
+    scene.steer(commands.ResumeRollout("bob"))
+    scene.steer(commands.ChangeRollout({"soak_ms": 0}, "bob"))
+    comes(scene, lambda: scene.exit_code() is not WAITS)
+    history = scene.cluster.store.state.history
+    assert [entry["inputs"][0] for entry in history if entry["kind"] == "turn given"] == [*"bbca"]
+    assert (scene.exit_code(), scene.record.task_end.skipped) == (0, ())
 
 
 def test_the_table_has_every_kind_that_takes_nodes_down():

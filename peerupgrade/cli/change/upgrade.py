@@ -389,7 +389,8 @@ async def retry(
 ) -> int:
     """Retry the failed or interrupted step on some nodes.
 
-    If the rollout has left a node out because of that failure, the node is upgraded after all.
+    If the rollout has left a node out because of that failure, the node is upgraded after all. A
+    task, such as a restart, then runs on it again from the beginning.
 
     Examples:
         peerupgrade upgrade retry n2

@@ -191,6 +191,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             cannot rise until the rollout ends.
         lowers_later: Whether a downgrade waits for the members to prepare before it lowers the
             acting version (R45). It needs protocol level 4.
+        task_given_up: The members on which the task was begun, but not completed. Their own reports
+            do not tell them apart from the members that are done.
     """
 
     id: str
@@ -217,6 +219,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     task: Annotated[str, levels.TASKS] = ""
     downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
     lowers_later: Annotated[bool, levels.PREPARED_DOWNGRADES] = False
+    task_given_up: Annotated[tuple[str, ...], levels.ANY] = ()
 
     @cached_property
     def kind(self) -> RolloutKind:

@@ -123,7 +123,8 @@ def is_rolling_back(rollout: Rollout, member: Member) -> bool:
 def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     """True if the rollout has yet to install its version on this member, or to roll it back.
 
-    For a task, such as a restart, it is true until the task has begun on the member.
+    For a task, such as a restart, it is true until the task has begun on the member, and again if
+    the task was given up there.
     """
     if is_rolling_back(rollout, member):
         if passed_by_raise(record, rollout, [member]) is not None:  # mutant: return behind
@@ -131,7 +132,8 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
         return not has_version_back(rollout, member)
     match rollout.kind:
         case RolloutKind.RESTART | RolloutKind.TASK:
-            return not _is_in(rollout, member.turn_progress)
+            has_begun = _is_in(rollout, member.turn_progress)
+            return not has_begun or member.id in rollout.task_given_up
         case RolloutKind.DOWNGRADE:
             may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
             return may_serve and member.installed > rollout.version

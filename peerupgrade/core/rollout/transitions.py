@@ -132,7 +132,9 @@ def rollout_decision(
         )
         for number, member in enumerate(members)
     )
-    given = replace(rollout, turns=(*rollout.turns, *turns))
+    names = {member.id for member in members}
+    task_given_up = tuple(name for name in rollout.task_given_up if name not in names)
+    given = replace(rollout, turns=(*rollout.turns, *turns), task_given_up=task_given_up)
     have = "; ".join(f"{member.id} has {member.installed}" for member in members)
     return changed(DecisionKind.TURN_GIVEN, record, given, have)
 
@@ -174,9 +176,7 @@ def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
     ]
     if not over:
         return None
-    if gone and rollout.kind is RolloutKind.TASK:
-        # Such a member may not have run the task. If it came back, it would pass for done.
-        rollout = replace(rollout, skipped=tuple(sort_naturally({*rollout.skipped, *gone})))
+    rollout = _note_given_up(rollout, over, gone)
     names = {turn.node for turn in over}
     completed = (turn for turn in over if not turn.abandoned and turn.node in members)
     done = [turn for turn in completed if turn.attempt == 1]
@@ -189,6 +189,27 @@ def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
     )
     texts = "; ".join(turn_text(turn, members.get(turn.node)) for turn in over)
     return changed(DecisionKind.TURN_ENDED, record, ended, texts)
+
+
+def _note_given_up(rollout: Rollout, over: Collection[Turn], gone: Collection[str]) -> Rollout:
+    """Return the rollout with a note of the members on which a task ends without being completed.
+
+    `over` are the master's orders that end now, and `gone` the members that have left meanwhile.
+    Without the note, these members would pass for done, because they have begun the task.
+    """
+    match rollout.kind:
+        case RolloutKind.TASK:
+            left_out = gone
+        case RolloutKind.RESTART:
+            left_out = ()  # a member that has left can return only by starting again
+        case RolloutKind.UPGRADE | RolloutKind.PREPARATION | RolloutKind.DOWNGRADE:
+            return rollout  # the installed version shows whether a member is done
+    abandoned = (turn.node for turn in over if turn.abandoned)
+    return replace(
+        rollout,
+        skipped=tuple(sort_naturally({*rollout.skipped, *left_out})),
+        task_given_up=tuple(sort_naturally({*rollout.task_given_up, *left_out, *abandoned})),
+    )
 
 
 def _handle_failure(
