@@ -267,6 +267,12 @@ def test_the_history_shows_author_and_inputs(run, node):
     assert max(map(len, out.splitlines())) <= 80
 
 
+def test_the_history_explains_its_kinds_beside_the_table(run, node):
+    _, out, err = run("history", "--count", "1")
+    assert err.split("\n") == ["", "raised: The acting version has risen.", ""]
+    assert out.count("raised") == 1
+
+
 def test_logs_show_what_was_printed(run, node):
     code, out, _ = run("upgrade", "logs", "n1")
     assert code == 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -26,7 +26,8 @@ from peerupgrade.cli.terminal.rollout_progress import (
 )
 from peerupgrade.cli.terminal.show import print_message, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
-from peerupgrade.core.model.history import change_text
+from peerupgrade.core.model.history import change_text, kind_of
+from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
 from peerupgrade.wording.sentences import counted
 
@@ -114,7 +115,7 @@ async def history(
 ) -> None:
     """List the committed changes, newest first, with author and reasons.
 
-    `peerupgrade guide errors` explains each kind of change, under "The history".
+    A legend below the table explains the kinds of change that it shows.
 
     Examples:
         peerupgrade history --count 5
@@ -135,6 +136,18 @@ async def history(
             for entry in response.entries
         ),
     )
+    # The legend goes to stderr, so that a script which searches the table finds each entry once.
+    sys.stdout.flush()
+    print("", *_legend(entry.kind for entry in response.entries), sep="\n", file=sys.stderr)
+
+
+def _legend(stored_kinds: Iterable[str]) -> Iterator[str]:
+    """Yield one line for each kind of history entry that explains it, unless it is unknown."""
+    decisions = {str(kind): kind for kind in DecisionKind}
+    kinds = (kind_of(stored) or decisions.get(stored) for stored in stored_kinds)
+    for kind in dict.fromkeys(kinds):
+        if kind is not None:
+            yield f"{kind.removesuffix(':')}: {kind.meaning}"
 
 
 @command("raises", responds="raises")
