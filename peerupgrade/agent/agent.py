@@ -173,13 +173,15 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
 
 
 class Agent:
-    """A node together with the program, health probes and upgrade steps of its settings.
+    """The agent: runs a node beside a program, and probes and upgrades that program.
+
+    If the settings have the command `run`, the agent also starts the program and keeps it running.
 
     Args:
         settings: The settings that every node has.
         own: The settings that only agents have.
         read_versions: Reads the installed and the lowest supported version; called on every SIGHUP.
-        turn_steps: The steps of a node's upgrade, such as drain and install, by name.
+        turn_steps: The steps of a node's upgrade, such as install and restart, by name.
         handover: The state passed on by the agent that ran in this process before, if any.
         manager: The service manager (systemd) that has started this process.
         reload: Reads the settings again on SIGHUP.
@@ -272,7 +274,7 @@ class Agent:
         return self._compose(settings)
 
     async def run(self) -> ExitCode:
-        """Run until a signal or the cluster ends the agent.
+        """Run the agent until a signal or the cluster ends it, and return the exit code.
 
         Raises:
             PeerUpgradeError: The node could not start or continue.
@@ -358,7 +360,10 @@ class Agent:
         return replace(self.settings, installed=installed, lowest_supported=lowest)
 
     def _compose(self, settings: Settings) -> AgentNode:
-        """Create the node, and register the program, steps and probes as its callbacks."""
+        """Create the agent's node, and connect it to the program and the configured commands.
+
+        The upgrade steps, the health probes and the other commands become callbacks of the node.
+        """
         continues = self._program is not None and self._program.is_adopted
         node = AgentNode(settings, continues=continues, read_store=self._reload.read_store)
         own = self._own
@@ -547,8 +552,8 @@ def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnS
 
     `before_command` and `migration_command` run once for the cluster, before and after the rise.
     `lowest_supported_command` prints the oldest version that a release supports. It is added to the
-    prepare step of an upgrade, so that this step fails for a release that could not join the
-    cluster.
+    prepare step in `turn_steps`, which runs before any node is taken down. That step then fails for
+    a release that could not join the cluster.
     """
     for phase in HookPhase:
         if command := getattr(own, phase.command):

@@ -139,11 +139,16 @@ class AgentNode(Node):
         self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
-        """Set the function that runs the configured commands which print the node's labels."""
+        """Set the function that runs the configured commands which print the node's labels.
+
+        Labels are names with values, by which an upgrade chooses the order of the nodes.
+        """
         self._read_labels = read
 
     async def update_labels(self) -> None:
         """Run the commands that print label values, and report changed labels to the cluster.
+
+        Labels are names with values, by which an upgrade chooses the order of the nodes.
 
         Raises:
             ConfigError: A label cannot be read, or its value is too long or not valid text.
@@ -163,7 +168,10 @@ class AgentNode(Node):
             await asyncio.sleep(_LABELS_S)
 
     def change_settings(self, settings: Settings, changed: Collection[str]) -> None:
-        """Apply changed tokens, labels and address to the running node; ignore other changes.
+        """Apply changed access tokens, labels and address to the running node; ignore the rest.
+
+        Labels are names with values, by which an upgrade chooses the order of the nodes. The
+        address is the one that is shown to operators and other nodes, by default the node's URL.
 
         Args:
             settings: All settings, with their new values.
@@ -215,7 +223,8 @@ class AgentNode(Node):
         This is for an agent that is about to be replaced while its program keeps running.
 
         Returns:
-            The time on the node's clock at which its lease ends, or 0 if it has no lease.
+            The time on the node's clock at which its membership expires unless it is renewed (the
+            end of its lease), or 0 if it never expires.
         """
         if await self.operations.resign():
             await asyncio.sleep(_RELEASE_S)
@@ -234,6 +243,8 @@ class AgentNode(Node):
 async def read_labels(settings: AgentSettings) -> dict[str, str]:
     """Run the commands of `label_commands`, and return their output by label name.
 
+    Labels are names with values, by which an upgrade chooses the order of the nodes.
+
     Raises:
         ProgramError: A command failed or printed nothing.
         TimeLimitError: A command took longer than `step_timeout_s`.
@@ -251,6 +262,9 @@ def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
 
     Labels are the names and values by which the master chooses the order of the nodes. No node is
     taken down before all have run the prepare step, so the master chooses by current labels.
+
+    `prepare` is None if no such step is configured. The returned step then only refreshes the
+    labels.
     """
 
     async def run(context: TurnContext) -> str | None:

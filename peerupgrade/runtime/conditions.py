@@ -32,7 +32,9 @@ _SWITCH_S, _VERIFY_S = 1.0, 10.0
 
 
 class NodeConditions:
-    """Waits until a node reaches some state, and raises the node's error if it ends first.
+    """Lets callers wait until a node reaches a state, such as being admitted to the cluster.
+
+    If the node ends first, for example because the cluster refuses it, the wait raises that error.
 
     Attributes:
         is_stopping: Whether the node is being stopped on purpose, so that its end is not an error.
@@ -185,7 +187,8 @@ class NodeConditions:
         """True if the node's lease has just expired and the store may admit the node again.
 
         A caller should then wait briefly for that admission, with `wait_returned`, before it gives
-        up. Any thread can read this property.
+        up. A lease is a membership that expires unless the node renews it. Any thread can read this
+        property.
         """
         membership, now_s = self._core.membership, self._ports.clock.now_s()
         is_unnoticed = membership.registered and membership.lease.has_lapsed(now_s)
@@ -206,7 +209,7 @@ class NodeConditions:
         return is_standby and membership.rule == Rule.INSTALLED_BELOW_ACTING
 
     async def wait_writable(self, refused: Origin | None, reason: str) -> bool:
-        """Wait briefly until the node can write shared data again; return whether to retry.
+        """Wait briefly until the node can write shared data again; return True to retry the write.
 
         If the store has refused a write, `refused` holds the node's identity and acting version as
         sent with that write, and `reason` says why it was refused. `refused` is None if no write

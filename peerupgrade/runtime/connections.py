@@ -149,9 +149,10 @@ def _is_embedded_store_intact(settings: Settings) -> bool:
 
 
 def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]:
-    """Return a connector for the store, followed by one for each additional lock server.
+    """Return a `RedisLink`, which opens connections, for each server that elects the master.
 
-    The master is elected by means of a lock on all of these servers.
+    A node becomes master by taking a lock on these servers. The first is the store, and the others
+    are those of the setting `lock_servers`.
     """
     slot_key = Keys(settings.cluster).record
     lock_s = lock_timeout_s(settings.lock_ttl_s)
@@ -221,12 +222,15 @@ def _check_directory(directory: Path) -> None:
 
 
 async def check_store(settings: Settings) -> None:
-    """Check that the configured store would accept the node. A store may simply be down.
+    """Check that the configured store would accept the node.
+
+    A store that is down counts as an error only if the node has used another store so far.
 
     Raises:
         ConfigError: The store rejects the credentials, or cannot be used.
         RefusedError: The cluster of the node is in another store.
-        UnavailableError: The node is to move to a store that does not answer.
+        UnavailableError: The settings name a new store for the node, and that store does not
+            answer.
     """
     known, place = read_state(state_directory(settings)), _store_place(settings)
     moves = known.store not in ("", place, place_of(settings.moved_from))
@@ -255,7 +259,7 @@ async def check_store(settings: Settings) -> None:
 async def open_ports(
     settings: Settings, read_store: Callable[[], str] | None = None
 ) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open a node's connections (store, locks, pub/sub, disk, gossip), and close them on exit.
+    """Open a node's disk and its connections to servers and other nodes; close them on exit.
 
     If the settings name no store, a local Redis server is started. This user's nodes of the cluster
     on this machine share that server, and it ends after the last of them. A node with its own state

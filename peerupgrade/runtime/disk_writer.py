@@ -22,7 +22,7 @@ _Writes: TypeAlias = list[tuple[Write, Report]]
 
 
 class Writer(Protocol):
-    """Runs the disk writes of nodes."""
+    """The interface through which a node runs the writes that save its state on disk."""
 
     def submit(self, write: Write, report: Report) -> None:
         """Queue a disk write and return at once.

@@ -38,7 +38,7 @@ async def examine(
 ) -> list[Finding]:
     """Check each server and the cluster's stored state, and return the findings for operators.
 
-    `links` has a connector for each server that takes part in electing the master, beginning with
+    `links` open connections to each server that takes part in electing the master, beginning with
     the store. `partitions` is the number of parts into which this node would split the shared data
     of a new cluster.
     """

@@ -172,7 +172,7 @@ class Driver:
         self._on_input(emitted)
 
     def receive_packet(self, packet: Packet, _source: str) -> None:
-        """Give the node's decision logic a gossip packet that another node has sent."""
+        """Give the node's decision logic a packet that another node has sent directly (gossip)."""
         self.feed(PacketReceived(packet))
 
     def _fail(self, error: BaseException) -> None:
@@ -321,6 +321,8 @@ class Driver:
 
         This saves work while the acting version rises, when the master receives several messages
         from each member.
+
+        `now_s` is when the message arrived, on the node's clock.
         """
         if isinstance(message, MemberChanged) and message.member is not None:
             self._steps.member_changed(now_s, message.member)

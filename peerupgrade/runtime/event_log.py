@@ -20,7 +20,7 @@ _ERRORS = (EventName.FELL, EventName.COMMIT_REFUSED)
 
 
 class Events:
-    """Logs the events of one node and sends them to all listeners."""
+    """Logs what happens on one node, such as a switch of version, and passes it to listeners."""
 
     def __init__(self, node: str) -> None:
         self.node = node

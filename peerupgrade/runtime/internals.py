@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """The running parts of a node, which exist only once it has been started."""
+    """The parts of a node that exist only once it has started, such as its connections."""
 
     process: int
     loop: asyncio.AbstractEventLoop
@@ -78,7 +78,7 @@ class Internals:
     """Access to a node's inner parts for the rest of this package; programs do not use it.
 
     Attributes:
-        application: The callbacks, hooks and collections that are registered with the node.
+        application: Everything that the program has registered with the node, such as callbacks.
         served: The node's HTTP server; None until it listens.
         after_start: Functions that are called at the end of each start.
         after_input: Functions that are called whenever the state of the node may have changed.
@@ -102,7 +102,7 @@ class Internals:
 
     @property
     def started(self) -> Started:
-        """The running parts of the node.
+        """The parts that exist only once the node has started, such as its connections.
 
         Raises:
             UnavailableError: The node was not started in this process.

@@ -64,7 +64,10 @@ class StopAtEnd:
 
 
 class NodeThread:
-    """A daemon thread with an event loop for a node. It runs `start`, and lives until `close`.
+    """A daemon thread with an event loop, in which a node runs beside synchronous code.
+
+    The constructor runs the asynchronous function `start` in that loop, and waits for it to end.
+    The loop then keeps running until `close` is called.
 
     Raises:
         PeerUpgradeError: Whatever `start` raises. The thread has ended in that case.

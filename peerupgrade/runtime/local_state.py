@@ -27,7 +27,8 @@ _SERVER_LOCK = "lock"
 def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
     """Lock the directory of a stopped local cluster, and yield the names of its nodes.
 
-    None of the nodes can start until the block ends.
+    A local cluster is one whose nodes all ran on this machine, with a store that they started
+    themselves. None of the nodes can start until the block ends.
 
     Raises:
         RefusedError: A node runs, or may belong to a cluster in an external store.

@@ -115,9 +115,9 @@ _RunStep = TypeVar("_RunStep", bound=RunStep)
 class Node(OldNode):
     """One member of a cluster, embedded in a Python program.
 
-    Use it as an asynchronous context manager, or call `start` and `stop`. Register formats,
-    callbacks and hooks before it starts. It can be started again after it was stopped, also in
-    another event loop.
+    Use it as an asynchronous context manager, or call `start` and `stop`. Register data formats and
+    callbacks before it starts. It can be started again after it was stopped, also in another event
+    loop.
 
     Args:
         settings: The node's name, cluster, installed version and other settings.
@@ -399,7 +399,7 @@ class Node(OldNode):
 
         Args:
             leave: Whether the node leaves the cluster. If not, it stays a member that is marked as
-                away. The default is the setting `on_stop`.
+                away (not serving). The default is the setting `on_stop`.
         """
         started = self._started
         if started is None or not self._is_running or started.conditions.is_stopping:
@@ -607,9 +607,9 @@ class Node(OldNode):
     async def guard(self, name: str = "") -> AsyncIterator[str]:
         """Mark a request or job as one operation, and yield the version that it uses throughout.
 
-        The node confirms a newer version once all operations of the older one have ended. No
-        operation may take longer than the setting `guard_max_s`. A guard inside another one is part
-        of the same operation, and has its version.
+        The node tells the cluster that it has switched to a newer version only once all operations
+        of the older one have ended. No operation may take longer than the setting `guard_max_s`. A
+        guard inside another one is part of the same operation, and has its version.
 
         Args:
             name: The name that `peerupgrade why` shows if the operation delays an upgrade.
@@ -620,7 +620,8 @@ class Node(OldNode):
 
         Raises:
             SuspendedError: The node may not serve now. If its process was frozen for longer than
-                its lease, it first waits a moment to be admitted again.
+                its lease (a membership that expires unless it is renewed), it first waits a moment
+                to be admitted again.
         """
         guards = self._application.guards
         operation = guards.begin_if_steady(name)
@@ -637,9 +638,9 @@ class Node(OldNode):
     def guard_sync(self, name: str = "") -> Iterator[str]:
         """Mark a request or job in synchronous code, so that it keeps one version throughout.
 
-        Use it with `with` or as a decorator. It yields that version, and the node confirms a newer
-        one only after the block has ended. It is the synchronous form of `guard`, which has the
-        details.
+        Use it with `with` or as a decorator. It yields that version, and the node tells the cluster
+        that it has switched to a newer one only after the block has ended. It is the synchronous
+        form of `guard`, which has the details.
         """
         guards = self._application.guards
         operation = guards.begin_if_steady(name)
@@ -696,7 +697,10 @@ class Node(OldNode):
         return self._is_running
 
     def status(self) -> NodeStatus:
-        """Return the status of this node without asking the store."""
+        """Return this node's state, such as its versions and whether it serves.
+
+        The store is not asked.
+        """
         started = self._parts
         return node_status(started.core, started.ports.clock.now_s())
 
@@ -807,7 +811,8 @@ class Node(OldNode):
     def collection(self, name: str, *, plain: bool = False) -> Collection:
         """Return the collection of shared data that has this name.
 
-        Register its formats before the node starts.
+        A collection is a key-value set of records that all nodes can read and write. Register its
+        formats before the node starts.
 
         Args:
             name: The name, which is the same on all nodes.
@@ -875,9 +880,9 @@ class Node(OldNode):
     def before(self, version: str, *, name: str = "") -> Register:
         """Decorator: run `hook(context)` once before the acting version rises to `version`.
 
-        The master runs the hook, and the acting version is held back until it succeeds. If the
-        master fails, the next one continues from the last checkpoint that the hook has saved with
-        `context.save`.
+        The hook is the decorated function. The master runs it, and the acting version is held back
+        until it succeeds. If the master fails, the next one continues from the last checkpoint that
+        the hook has saved with `context.save`.
 
         Args:
             version: The release that needs the hook. The hook also runs if the acting version skips
@@ -892,10 +897,11 @@ class Node(OldNode):
     def migration(self, version: str, *, name: str = "", last: bool = False) -> Register:
         """Decorator: run `hook(context)` once after all members have switched to `version`.
 
-        Use it for shared data that is not in a collection. Pausing the conversion of collections
-        also pauses the hook. The data version, which promises that no data in an older format is
-        left, rises only after the hook has succeeded. The master runs the hook. If the master
-        fails, the next one continues from the last checkpoint that the hook has saved.
+        The hook is the decorated function. Use it to convert data that is kept outside
+        `Node.collection`, whose records are converted automatically. Pausing that conversion also
+        pauses the hook. The data version, which promises that no data in an older format is left,
+        rises only after the hook has succeeded. The master runs the hook. If the master fails, the
+        next one continues from the last checkpoint that the hook has saved.
 
         Args:
             version: The release that needs the migration.
@@ -911,10 +917,11 @@ class Node(OldNode):
     ) -> Callable[[_RunStep], _RunStep]:
         """Decorator: run `callback(context)` for one step when a rollout upgrades this node.
 
-        The steps are `drain`, `install`, `restart`, `verify` and `undrain`. Before them, `prepare`
-        runs on all nodes while they serve; it may be repeated. The callback may be
-        asynchronous, and may return a text for operators. If it fails, the rollout pauses. Without
-        a callback for `install`, an operator installs the version.
+        A rollout upgrades one node after the other. The steps are `drain`, `install`, `restart`,
+        `verify` and `undrain`. Before them, `prepare` runs on all nodes while they serve; it may be
+        repeated. The callback may be asynchronous, and may return a text for operators. If it
+        fails, the rollout pauses. Without a callback for `install`, an operator installs the
+        version.
 
         Args:
             step: The name of the step.
@@ -1050,10 +1057,11 @@ class Node(OldNode):
             callback()
 
     def _steady(self, started: Started) -> Steady | None:
-        """Return a cached state that answers gates quickly until the node's state changes.
+        """Return a summary of the node's state, from which `is_active` can answer quickly.
 
-        Return None if the node is not serving normally. In that case, each gate is evaluated from
-        the node's full state.
+        The summary is valid until that state changes. Return None if the node is not serving
+        normally, or belongs to an agent. Each call of `is_active` then evaluates the node's full
+        state.
         """
         membership = started.core.membership
         if not membership.config.has_own_program:  # an agent has no gates, and many inputs

@@ -43,7 +43,11 @@ _PAGE, _ALL = 100, 20_000
 
 @dataclass(slots=True)
 class Notifier:
-    """Delivers notifications to one receiver's callback as long as this node is the master."""
+    """Delivers notifications to one receiver's callback as long as this node is the master.
+
+    A notification tells operators about an event in the cluster, such as a blocked upgrade. A
+    receiver is a webhook, a command or a function of the program.
+    """
 
     wanted: Notifying
     operations: Operations

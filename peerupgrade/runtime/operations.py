@@ -92,8 +92,8 @@ class Operations:
     It implements `api.node_view.NodeView`.
 
     Attributes:
-        links: A connector for each server that takes part in electing the master, beginning with
-            the store.
+        links: The objects that open connections to each server that takes part in electing the
+            master, beginning with the store.
         receivers: The receivers of notifications.
     """
 
@@ -123,7 +123,10 @@ class Operations:
     # --- state ------------------------------------------------------------------------------------
 
     def status(self) -> NodeStatus:
-        """Return the status of the node without asking the store."""
+        """Return this node's state, such as its versions and whether it serves.
+
+        The store is not asked.
+        """
         return node_status(self.core, self.ports.clock.now_s())
 
     def live(self) -> bool:
@@ -200,7 +203,7 @@ class Operations:
         return self._report(shown, failure or self.driver.store_refusal, live, now_ms, now_ms)
 
     async def follow(self) -> AsyncGenerator[ClusterReport]:
-        """Yield a report on the cluster once a second.
+        """Yield a report on the cluster's state, and on what blocks an upgrade, once a second.
 
         The store is not asked while nothing changes.
         """
@@ -349,7 +352,7 @@ class Operations:
         return self.event_log.listen()
 
     async def doctor(self) -> list[Finding]:
-        """Check the servers, keys and clocks that this node depends on."""
+        """Check the servers, keys and clocks that this node depends on, and return the findings."""
         await import_in_thread("peerupgrade.runtime.doctor")
         from peerupgrade.runtime.doctor import examine
 
@@ -428,7 +431,9 @@ class Operations:
         return self._accepted(request, await self.ports.store.call(request))
 
     async def run_command(self, command: OperatorCommand) -> replies.Reply:
-        """Start a rollout or a downgrade, or control the rollout in progress.
+        """Carry out an operator's command, such as to start, pause or abort an upgrade.
+
+        Return the store's reply, which has the cluster's state after the change.
 
         Raises:
             UnknownMemberError: There is no member of this name.
@@ -523,7 +528,8 @@ class Operations:
     async def rehearse(self, version: str, sample: int = 1000) -> list[Rehearsal]:
         """Try converting a sample of the shared data to `version`, without writing anything.
 
-        Up to `sample` records of each collection are tried, and there is one result per collection.
+        Up to `sample` records of each collection (a named set of shared data) are tried, and there
+        is one result per collection.
 
         Raises:
             RefusedError: This node lacks the conversion functions. The hint names nodes that have

@@ -20,7 +20,11 @@ KNOWN_PROCESS_ID = memoryview(_page).cast("q")
 
 
 def remember_process_id() -> int:
-    """Return the id of this process, and keep it in `KNOWN_PROCESS_ID`."""
+    """Return the id of this process, and keep it in `KNOWN_PROCESS_ID`.
+
+    That variable caches the id, and is reset to 0 in a forked child. Comparing it with a saved id
+    is therefore a cheap way to detect a fork.
+    """
     KNOWN_PROCESS_ID[0] = process = os.getpid()
     return process
 

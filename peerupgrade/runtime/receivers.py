@@ -29,8 +29,8 @@ class Notifying:
     """A receiver of notifications: its callback, and the events that it wants to hear about.
 
     Attributes:
-        callback: The function that the master calls. It is called again later if it fails or takes
-            longer than a minute.
+        callback: The function that the master calls to tell operators about an event in the
+            cluster. It is called again later if it fails or takes longer than a minute.
         blocked_s: How long something must hold back the upgrade before it is reported.
         book: The name of the hash in the store, one of `BOOKS`, in which masters note what was
             sent. Each receiver needs its own.

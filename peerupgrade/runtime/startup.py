@@ -49,11 +49,12 @@ class Startup:
             self.end()
 
     async def limit(self, operates: Callable[[], Awaitable[None]]) -> None:
-        """Wait until the node is admitted, then end the startup after a fixed time at the latest.
+        """Wait until the node is admitted, then limit how long the application's startup may last.
 
-        `operates` waits for the admission. The acting version does not rise during the startup. An
-        application that waits there for its `on_acting` callback to announce the new version cannot
-        be detected, and would wait for ever without this limit.
+        `operates` waits for the admission. A fixed time later, the startup counts as finished. The
+        acting version does not rise during the startup. An application that waits in its startup
+        for its `on_acting` callback to announce the new version cannot be detected, and would wait
+        for ever without this limit.
         """
         await operates()
         await asyncio.sleep(_CALLBACK_WAIT_S)

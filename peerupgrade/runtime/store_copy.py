@@ -65,7 +65,10 @@ class StoreCopy:
             self._is_stale = self._is_stale or has_slots
 
     def must_read(self, now_s: float, store_now_ms: int) -> bool:
-        """Return True if the copy may be outdated, so that the store must be read again."""
+        """Return True if the local copy of the store may be outdated, and must be read again.
+
+        `now_s` is the time on the node's clock, and `store_now_ms` that on the store's clock.
+        """
         if self.snapshot is None or self._is_stale:
             return True
         if now_s < self._read_at_s + _POLL_S:
@@ -75,11 +78,15 @@ class StoreCopy:
         return has_ended or is_data_pending(self.snapshot) or _has_job(self.snapshot.record)
 
     def begin_read(self) -> None:
-        """Note that a read of the store begins, so that broadcasts can be applied to its result."""
+        """Note that a read of the whole store begins, to refresh the local copy.
+
+        Changes of members that are broadcast from now on are held back, and applied to the result
+        of the read.
+        """
         self._later, self._is_stale = [], False
 
     def read(self, now_s: float, snapshot: Snapshot | None) -> None:
-        """Replace the copy with a new snapshot, then apply the broadcasts from during the read.
+        """Replace the local copy of the store, then apply the changes broadcast during the read.
 
         `snapshot` is what the caller has just read from the store, or None if that read has failed.
         After a failure, the old copy is kept and marked as outdated.

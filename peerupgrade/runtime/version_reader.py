@@ -67,7 +67,8 @@ class VersionReader:
     """Parses the versions of one node, by the version scheme of its settings.
 
     Attributes:
-        scheme: The current version scheme. Its list of versions may grow.
+        scheme: The rules for parsing and ordering versions. If they are an explicit list of
+            versions, that list may grow.
 
     Raises:
         ConfigError: The scheme is unknown, or its list cannot be read.

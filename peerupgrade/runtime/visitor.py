@@ -36,8 +36,8 @@ class Visitor(Node):
     async def wait_operating(self, *, patient: bool = False) -> None:
         """Wait until this temporary node has read the cluster's state from the store.
 
-        Then wait briefly for a heartbeat of the master, if the cluster has one. `patient` has no
-        effect, because this node never asks to be admitted.
+        Then wait briefly for a sign of life from the master, if the cluster has one. `patient` has
+        no effect, because this node never asks to be admitted.
 
         Raises:
             UnavailableError: The store does not answer.

@@ -56,7 +56,10 @@ class WaitNotice:
                 _log.warning("%s: %s", membership.config.id, text)
 
     def tell_awaited(self, goal: str) -> None:
-        """Log that the program is still waiting for the cluster to reach `goal`."""
+        """Log that the program is still waiting for the cluster to reach `goal`.
+
+        `goal` is the awaited condition in words, which completes "The program waits until ...".
+        """
         membership = self._core.membership
         record = membership.newest_record
         if record is None or record.acting is None:

@@ -125,7 +125,10 @@ async def ask_program(
 
 
 class StepPrograms:
-    """Runs commands that change this machine, and ends the processes that they leave behind."""
+    """Runs an agent's commands that change the machine, such as the one that installs a release.
+
+    It also ends the processes that such commands leave behind, even after a crash of the agent.
+    """
 
     def __init__(self) -> None:
         self._directory: Path | None = None  # None: running steps are not recorded
@@ -251,9 +254,9 @@ class StepPrograms:
             await asyncio.sleep(_IDLE_POLL_S)
 
     async def _end_earlier(self) -> None:
-        """End leftover processes of earlier upgrade steps, which could disturb the next step.
+        """End the processes that earlier upgrade steps have left running.
 
-        Rule R34 requires this.
+        They could otherwise disturb the next step (rule R34).
         """
         for marker in () if self._directory is None else tuple(self._directory.iterdir()):
             if marker.name not in self._running:
@@ -267,7 +270,10 @@ STEP_PROGRAMS = StepPrograms()
 
 @asynccontextmanager
 async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
-    """Keep the output of a running command from filling the disk or the memory."""
+    """During the block, keep a command's captured output from filling the disk or the memory.
+
+    Each of `outputs` is checked regularly, and cut down to its end if it has grown too large.
+    """
 
     async def trim() -> None:
         while True:

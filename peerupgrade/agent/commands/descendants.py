@@ -97,7 +97,7 @@ class Descendants:
         session: int | None = None,
         stop_signal: int = signal.SIGTERM,
     ) -> None:
-        """Stop all processes, and send SIGKILL to those left after the grace period.
+        """Stop the program and its descendants, and kill those that remain after `grace_s`.
 
         Args:
             grace_s: The grace period. With 0, only SIGKILL is sent.

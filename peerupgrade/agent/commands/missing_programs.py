@@ -94,7 +94,9 @@ def missing_programs(
 def with_lookup(look_up: LookUp, prepare: RunStep | None) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it fails if a later command could not run.
 
-    The check comes after `prepare`, which may install programs, and before any node is drained.
+    The check comes after `prepare`, which may install programs, and before any node is taken out of
+    service. `prepare` is None if no such step is configured. `look_up` gets the version to upgrade
+    to, and yields an error for each command that could not run.
     """
 
     async def run(context: TurnContext) -> str | None:

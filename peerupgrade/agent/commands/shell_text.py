@@ -33,7 +33,7 @@ _FIRST_BYTES = 256
 
 
 class Call(NamedTuple):
-    """A program that a command may run.
+    """A program that a configured command may run, directly or through a wrapper or script.
 
     Attributes:
         argv: The program and its arguments.
@@ -45,10 +45,11 @@ class Call(NamedTuple):
 
 
 def calls(argv: Sequence[str], *, is_last: bool = True, depth: int = 0) -> Iterator[Call]:
-    """Yield a command and the programs that it may run through `sudo`, `sh -c` or a script.
+    """Yield the command `argv`, and each that it may run through `sudo`, `sh -c` or a script.
 
-    `is_last` says whether every successful run of the enclosing script ends with this command.
-    `depth` counts the enclosing commands, to limit the recursion.
+    The commands are found by reading text, and nothing is run. `is_last` says whether every
+    successful run of the enclosing script ends with this command. `depth` counts the enclosing
+    commands, to limit the recursion.
     """
     argv = [*dropwhile(_PREFIX.fullmatch, argv)]
     if not argv or depth > _DEPTH_MAX:

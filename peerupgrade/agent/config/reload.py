@@ -61,7 +61,11 @@ class Reload:
         return str(self._read().node.get("store", ""))
 
     def applied(self, configuration: Configuration) -> None:
-        """Remember which of the newly read settings are now in use: those that need no restart."""
+        """Record which of the settings that were read again (on SIGHUP) are now in force.
+
+        Those are the settings in `configuration` that take effect without a restart. The others
+        still count as changed at the next reload.
+        """
         now = _values(configuration)
         applied = _APPLIED & now.keys()
         if place_of(now["store"]) == place_of(self._in_force["store"]):

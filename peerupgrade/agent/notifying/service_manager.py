@@ -13,10 +13,10 @@ _RETRY_S = 0.25
 
 
 class ServiceManager:
-    """The service manager that has started this process, if there is one.
+    """Reports the agent's state to systemd, if systemd has started this process.
 
-    Its variables are removed from the environment, because programs that the agent starts must not
-    report for the agent.
+    The variables that systemd sets for this purpose are removed from the environment, because
+    programs that the agent starts must not report for the agent.
 
     Attributes:
         variables: The removed variables, for an agent that replaces this one in the same process.

@@ -26,7 +26,10 @@ _FILE_BYTES_MAX = 2_000_000  # a larger file is rotated, and only one older file
 
 
 class OutputLog:
-    """The output of one agent's program and steps. Any thread may add to it."""
+    """Keeps the latest lines that an agent's program and upgrade commands have printed.
+
+    Operators read them through the HTTP API. Any thread may add lines.
+    """
 
     def __init__(self) -> None:
         self._lines: deque[OutputLine] = deque(maxlen=_LINES_MAX)
@@ -34,7 +37,10 @@ class OutputLog:
         self._path: Path | None = None
 
     def keep_in(self, directory: Path) -> None:
-        """Load the lines that earlier agents saved in an existing directory, and append there."""
+        """Save the log in a file in `directory` from now on, and load the lines already there.
+
+        Those lines are the output that earlier agents have saved. The directory must exist.
+        """
         with self._lock:
             self._path = directory / _FILE
             for path in (_earlier(self._path), self._path):

@@ -55,7 +55,9 @@ _DIRECT = Route()
 
 
 def health_checks(settings: AgentSettings) -> list[HealthCheck]:
-    """Make one check for each configured probe.
+    """Return a health check for each of `health_url`, `health_address` and `health_command`.
+
+    Settings that are empty get no check. A check raises an error if the program is unhealthy.
 
     Raises:
         ConfigError: `health_address` is invalid.
@@ -129,7 +131,10 @@ def probing(settings: AgentSettings) -> Probing:
 
 
 def port_of(url: str) -> int | None:
-    """Return the port that a request for a URL connects to."""
+    """Return the port that a request for a URL connects to.
+
+    Return None if the URL has no port, and its scheme is neither `http` nor `https`.
+    """
     split_url = urlsplit(url)
     return split_url.port or _PORTS.get(split_url.scheme)
 

@@ -133,7 +133,7 @@ class TakeoverProbes:
             )
 
     async def _passes_at(self, url: str, address: str) -> bool:
-        """Probe the new release at the socket `address`, and return True if it is healthy.
+        """Request `url` from the new release's socket for `address`; return True on success.
 
         Return False if the old release, which still serves, answers the same probe with the same
         error, because the failure then proves nothing. Raise `UnavailableError` for any other

@@ -59,7 +59,8 @@ class RunningProgram:
         pid: The id of the program's process.
         versions: The installed and the lowest supported version of the running release.
         output_fd: The read end of the pipe with the program's output.
-        until_s: When the node's lease ends, in seconds since boot, or 0 if it has no lease.
+        until_s: When the node's membership expires unless it is renewed (the end of its lease), in
+            seconds since boot, or 0 if it never expires.
         stop_signal: The signal that asks the program to stop.
         sockets: The listening sockets that the agent has given to the program, by address.
         mark: The name with which the program's processes are marked, so that all of them can be
@@ -164,9 +165,10 @@ async def _parts(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
 
 
 def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoReturn:
-    """Replace this process by the installed release of peerupgrade, and pass it the handover.
+    """Replace this process by a new agent, which runs the installed release of peerupgrade.
 
-    `variables` are added to its environment.
+    `handover` is the state that the new agent inherits, such as the running program. `variables`
+    are added to its environment.
     """
     program = handover.program
     kept = () if program is None else (program.output_fd, *program.sockets.values())
@@ -188,8 +190,8 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
     """Retry the failed start of an agent that has inherited a running program.
 
     Exiting would kill the program, so the process pauses and then executes the agent again. If a
-    signal asks the agent to stop, or the node's lease is ending, the function stops the program and
-    returns instead.
+    signal asks the agent to stop, or the node's membership is about to expire, the function stops
+    the program and returns instead.
 
     `error` is why the start has failed, for the log. `variables` are added to the environment of
     the next attempt.
@@ -212,8 +214,8 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
 async def _may_go_on(program: RunningProgram) -> bool:
     """Pause after the agent's start has failed, and return True if it should try again.
 
-    If a signal arrives or the node's lease ends during the pause, stop the program that the agent
-    has inherited, and return False.
+    If a signal arrives or the node's membership expires during the pause, stop the program that the
+    agent has inherited, and return False.
     """
     loop = asyncio.get_running_loop()
     stopped = loop.create_future()

@@ -71,7 +71,8 @@ class ProgramRun:
         """After the program has exited, end its leftover processes and describe the exit.
 
         A leftover process could block the next start, for example by holding a port. Such processes
-        get `stop_signal`, and are killed after `stop_s` seconds.
+        get `stop_signal`, and are killed after `stop_s` seconds. The result is a phrase such as
+        "exited with status 1".
         """
         status = self.exited.result()
         how = exit_words(status)

@@ -146,7 +146,8 @@ class Supervisor:
     def hand_over(self, until_s: float) -> RunningProgram | None:
         """Describe the running program for the agent that replaces this one; None if none runs.
 
-        `until_s` is the time at which the node's lease ends, or 0 without a lease.
+        `until_s` is the time at which the node's membership expires unless it is renewed, or 0 if
+        it never expires.
         """
         run = self._run
         if run is None:
@@ -167,11 +168,15 @@ class Supervisor:
         return self._adopted is not None
 
     async def take_over(self, *, leased: bool) -> None:
-        """Adopt the program that a killed agent has left running, if command and version match.
+        """Adopt the program that a killed agent has left running, instead of starting it anew.
+
+        The program is adopted only if it was started with the configured command, and runs the
+        installed version.
 
         Args:
-            leased: Whether the node has a lease. The lease may have expired while no agent ran, so
-                the adopted program is then stopped until the node may serve again.
+            leased: Whether the node's membership expires unless it is renewed (a lease). It may
+                have expired while no agent ran, so the adopted program is then stopped until the
+                node may serve again.
 
         Raises:
             PeerUpgradeError: The installed version cannot be read.
@@ -247,7 +252,10 @@ class Supervisor:
     # --- node upgrade -----------------------------------------------------------------------------
 
     def turn_steps(self, steps: TurnSteps) -> TurnSteps:
-        """Add the restart of the program to the steps of a node upgrade.
+        """Return the steps of a node's upgrade, extended so that they restart the agent's program.
+
+        `steps` has the configured steps by name. A restart step is added, and the install and
+        verify steps are wrapped so that they take the running program into account.
 
         Raises:
             ConfigError: The settings also define a restart step of their own.
@@ -385,7 +393,10 @@ class Supervisor:
         return self._run is None and not self._is_starting
 
     async def _until_gone(self) -> None:
-        """Wait until the program has stopped, after the caller has withdrawn its permission to run.
+        """Wait until the program has stopped.
+
+        This sends no signal itself. The supervising task stops the program, provided that the
+        caller has first marked it as no longer allowed to run.
 
         Raises:
             UnstoppableError: The program cannot be stopped, and keeps running.

@@ -37,6 +37,9 @@ def load_steps(words: Sequence[str]) -> Loaded:
     Args:
         words: The items of the setting, each `NAME` or `NAME.OPTION=VALUE`.
 
+    Returns:
+        The objects that carry out the steps, such as that for pip, by name.
+
     Raises:
         ConfigError: A name is unknown, or its options cannot be used.
     """
@@ -93,6 +96,10 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
         loaded: The built-in steps, as returned by `load_steps`.
         commands: The steps that have a command in the settings.
         timeout_s: The time limit of each built-in step.
+
+    Returns:
+        For each step's name, the function that runs it, and the function (or None) that checks
+        whether it was completed after an interruption.
 
     Raises:
         ConfigError: Two of the loaded objects provide the same step.

@@ -108,7 +108,8 @@ class Kubernetes:
         """Before a rollback, check that the StatefulSet's template has the requested version.
 
         A mistyped version thus fails before anything has changed. The template is not checked for
-        an upgrade, because an upgrade may be prepared long before its manifest is applied.
+        an upgrade, because an upgrade may be prepared long before its manifest is applied. Return a
+        status message for operators, or None if nothing was checked.
 
         Raises:
             ConfigError: The template has another version.
@@ -123,7 +124,7 @@ class Kubernetes:
     async def drain(self, context: TurnContext) -> str:
         """Ask Kubernetes to evict this pod, and wait while its disruption budget forbids that.
 
-        The pod keeps serving during the wait.
+        The pod keeps serving during the wait. Return a status message for operators.
 
         Raises:
             ConfigError: Kubernetes would not replace the pod by one with the requested version.
@@ -189,7 +190,9 @@ class Kubernetes:
         await asyncio.Event().wait()
 
     async def verify(self, context: TurnContext) -> str:
-        """Wait until all containers are ready; the agent itself is a sidecar and does not count.
+        """Wait until all containers of the pod are ready, and return a message for operators.
+
+        The agent itself is a sidecar, and does not count.
 
         Raises:
             ProgramError: A container cannot start.
@@ -406,7 +409,10 @@ def _is_same(label: str, version: str) -> bool:
 
 
 def _keeps_version(pod: Pod, version: str) -> bool:
-    """True if the pod's label shows this version, and the pod is not being deleted."""
+    """True if the pod is labelled with this version, and is not being deleted.
+
+    The label is `app.kubernetes.io/version`.
+    """
     metadata = _metadata(pod)
     label = (metadata.labels or {}).get(_VERSION, "")
     return _is_same(label, version) and not metadata.deletionTimestamp
@@ -437,7 +443,7 @@ def _reason(status: Status) -> str:
 def _task_mark(pod: Pod) -> Path:
     """Return the path of a file that marks a pod as still to be replaced by a rolling restart.
 
-    The file exists from the drain step until the pod ends.
+    The file exists from the step that takes the pod out of service (drain) until the pod ends.
     """
     return Path(tempfile.gettempdir(), f"task-{_metadata(pod).uid}")
 

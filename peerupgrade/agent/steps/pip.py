@@ -79,6 +79,8 @@ class Pip:
     async def prepare(self, context: TurnContext) -> str:
         """Download or build wheels of the new version and its dependencies, but install nothing.
 
+        Return a status message for operators.
+
         Raises:
             ProgramError: pip cannot get the version.
             DiskError: The disk has no room to install it.
@@ -101,8 +103,9 @@ class Pip:
     async def install(self, context: TurnContext) -> str:
         """Install the requested version of the package, and undo the installation if it fails.
 
-        A rollback restores the backup of the environment. Otherwise pip installs the prepared
-        wheels, or uses its index if there are none.
+        The environment is backed up before each installation. If that backup has the requested
+        version, as in a rollback, it is restored. Otherwise pip installs the wheels that `prepare`
+        has downloaded, or uses its index if there are none. Return a status message for operators.
 
         Raises:
             ProgramError: pip cannot be run, or failed.

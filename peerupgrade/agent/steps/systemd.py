@@ -50,7 +50,7 @@ class Systemd:
         self.undrain = partial(self._send, options["undrain_signal"]) if given else None
 
     async def prepare(self, _context: TurnContext) -> str:
-        """Check that systemd can load the unit.
+        """Check that systemd can load the unit, and return a status message for operators.
 
         Raises:
             ProgramError: The unit is not loaded.
@@ -65,6 +65,8 @@ class Systemd:
     async def restart(self, _context: TurnContext) -> str:
         """Reload the unit's files, then stop the unit and start it again.
 
+        Return a status message for operators.
+
         Raises:
             ProgramError: systemctl failed.
             ConfigError: The unit's files have changed, and cannot be reloaded.
@@ -77,6 +79,8 @@ class Systemd:
     async def verify(self, _context: TurnContext) -> str:
         """Check that the unit is active and stays so for two seconds.
 
+        Return a status message for operators.
+
         Raises:
             ProgramError: The unit is not active.
         """
@@ -85,9 +89,11 @@ class Systemd:
         return f"{self._unit} is {await self._run('is-active', self._unit)}"
 
     def is_done(self, context: TurnContext) -> bool | None:
-        """Return False for an interrupted restart or verify step, so that it runs again.
+        """Tell whether an interrupted upgrade step was completed; None means that it is unknown.
 
-        For other steps return None (unknown), because the effect of a signal cannot be seen.
+        The result is False for the restart and verify steps, so that they run again. For other
+        steps it is None, because the effect of the signal that they send to the unit cannot be
+        seen.
         """
         return False if context.step in ("restart", "verify") else None
 

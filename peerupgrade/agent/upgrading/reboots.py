@@ -38,7 +38,11 @@ class Reboots(Enum):
 
 
 def reboots(command: str) -> Reboots:
-    """Return whether a command reboots the machine, judged from its text and its scripts."""
+    """Return whether a command reboots the machine, judged from its text and its scripts.
+
+    The result is `YES` if every successful run ends with a request to reboot, `PERHAPS` if such a
+    request appears elsewhere in the text, and otherwise `NO`.
+    """
     reboot_calls = [
         call for call in calls(shlex.split(command)) if _REBOOT.match(" ".join(call.argv))
     ]

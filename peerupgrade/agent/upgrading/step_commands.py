@@ -21,6 +21,10 @@ _DONE = {0: True, 1: False}  # exit status of is_done_command -> whether the ste
 def step_commands(settings: AgentSettings) -> TurnSteps:
     """Build the steps of a node's upgrade for which the settings have a command.
 
+    Returns:
+        For each step's name, such as `install`, the function that runs its command, and the
+        function (or None) that checks whether it was completed after an interruption.
+
     Raises:
         ConfigError: A command has a misspelled placeholder, which would otherwise be noticed only
             during an upgrade.

@@ -37,7 +37,7 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
 
     A task is a configured command that an operator has all nodes run, one after the other. It runs
     in place of the restart step. `directory` is the node's state directory, where the agent notes
-    the current boot of the machine.
+    the current boot of the machine, to tell later whether it has rebooted.
     """
     drain, is_drained = steps.get("drain", (None, None))
     restart, is_restarted = steps.get(RESTART, (None, None))

@@ -71,13 +71,13 @@ ApplicationEffect: TypeAlias = (
 
 
 class Application:
-    """Everything that the application has registered with its node, such as callbacks and hooks.
+    """Everything that the application has registered with its node, such as its callbacks.
 
     Attributes:
         name: The name of the node.
         switches: The callbacks that run before the node behaves as another version.
         hooks: The functions that the master runs once per upgrade.
-        turns: The callbacks for the steps of this node's upgrade in a rollout.
+        turns: The callbacks for the steps of this node's upgrade, such as install and restart.
         upgrade_checks: The measurements by which an upgrade of this node is judged.
         collections: The collections of shared data, by name.
         latency: The latency of the application's own requests for shared data.

@@ -45,8 +45,9 @@ class Steady:
 
     Attributes:
         process: The process in which the node runs. A forked process must not trust this state.
-        until_s: The end of the node's lease, on its own clock. No request or job may begin
-            afterwards.
+        until_s: When the node's membership expires unless it is renewed, on the node's clock. No
+            request or job may begin afterwards.
+        gates: The cached answers of `is_active`.
     """
 
     gates: Gates
@@ -61,10 +62,10 @@ class Operation:
     Tasks that it has started may outlive it, and still refer to it.
 
     Attributes:
-        guards: Where the operation is counted; None once it has ended.
+        guards: The object that tracks the running operations; None once this one has ended.
         gates: The cached answers of `is_active`; None if the node was not serving normally when the
             operation began.
-        outer: The operation that was current when this one began.
+        outer: The operation inside which this one began, or None.
     """
 
     guards: Guards | None
@@ -90,7 +91,8 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
 class Guards:
     """Tracks running requests and jobs, so that a node can wait for those of an older version.
 
-    A node confirms a new version only after they have ended (R15, R37).
+    A node tells the cluster that it has switched to a new version only after they have ended (rules
+    R15 and R37).
 
     Args:
         loop: The node's event loop. Operations can also run in other threads.
@@ -122,8 +124,9 @@ class Guards:
     def begin_if_steady(self, name: str) -> Operation | None:
         """Begin a request or job that keeps one version, on the fast path for a serving node.
 
-        Return None if the node is not serving normally, or if the caller is already inside such a
-        request or job. The caller must then use the node's slower, general method.
+        `name` is what operators see if it delays an upgrade. Return the object that tracks it, or
+        None if the node is not serving normally, or if the caller is already inside such a request
+        or job. With None, the caller must use the node's slower, general method.
         """
         steady, outer, now_s = self.steady, current_operation(), self.now_s()
         if steady is None or now_s >= steady.until_s or steady.process != KNOWN_PROCESS_ID[0]:
@@ -141,7 +144,10 @@ class Guards:
         return operation
 
     def begin(self, behaviour: Behaviour, name: str) -> Operation:
-        """Begin tracking a request or job that keeps the given version until it ends."""
+        """Begin tracking a request or job that keeps the version in `behaviour` until it ends.
+
+        `name` is what operators see if it delays an upgrade. Pass the result to `end` afterwards.
+        """
         steady = self.steady
         gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
         operation = Operation(self, behaviour, gates, name, self.now_s(), current_operation())

@@ -139,7 +139,7 @@ class _Callbacks:
 
 
 class TurnCallbacks:
-    """The callbacks that carry out the steps of one node's upgrade, such as drain and install.
+    """The callbacks that carry out the steps of one node's upgrade, such as install and restart.
 
     `installed` is the version that was installed when this process started.
     """
@@ -165,7 +165,10 @@ class TurnCallbacks:
         return TurnStep.PREPARE in self._callbacks
 
     def register(self, step: str, run: RunStep, is_done: IsStepDone | None) -> None:
-        """Register the callback of an upgrade step, and optionally a check whether it is done.
+        """Register `run` as the callback of one step of the node's upgrade, such as `install`.
+
+        `is_done` tells whether the step was completed, if the process has ended during it. With
+        None, a default check is used.
 
         Raises:
             ConfigError: There is no such step, or it already has a callback.
@@ -187,10 +190,10 @@ class TurnCallbacks:
         self._read = read
 
     async def read(self) -> InstalledChanged | None:
-        """Read which version is installed now, by the function that was registered for that.
+        """Read which version is installed now, with the function that was given to `read_with`.
 
-        Return None if there is no such function. The installed version then changes only with a
-        restart of this process.
+        Return the event that tells the node about that version, or None if there is no such
+        function. Without one, the installed version changes only with a restart of this process.
 
         Raises:
             PeerUpgradeError: The version cannot be read.
@@ -206,7 +209,8 @@ class TurnCallbacks:
         `report_wait` to tell operators what it is waiting for.
 
         Returns:
-            The outcome, and the text that the callback has returned for operators.
+            The outcome, and the text that the callback has returned for operators. The outcome of a
+            run is `DONE`. That of a check may also be `NOT_DONE` or `UNKNOWN`.
 
         Raises:
             Exception: The step has failed with this error of its callback.

@@ -25,11 +25,13 @@ class UpgradeChecks:
 
     @property
     def all(self) -> tuple[Check, ...]:
-        """All registered checks."""
+        """The checks by which an upgrade is judged, each with the bounds of one measured value."""
         return tuple(check for check, _ in self._measures.values())
 
     def register(self, check: Check, measure: Measure) -> None:
-        """Add a check, together with the function that measures its value.
+        """Add a check by which an upgrade is judged, such as a limit on the error rate.
+
+        `check` has the allowed bounds, and `measure` is the function that measures the value.
 
         Raises:
             ConfigError: `measure` is not a function, the check has no bound, or its name is taken.
@@ -47,10 +49,11 @@ class UpgradeChecks:
         self._measures[check.name] = (check, measure)
 
     async def measure(self, node: str, others: Sequence[str]) -> dict[str, Sample]:
-        """Take one sample for each check on `node`, and on `others` if the check compares nodes.
+        """Measure each value by which an upgrade is judged, such as the error rate, once.
 
         `node` is the name of the upgraded node, and `others` are the names of the nodes to compare
-        it with. The result is keyed by the name of the check.
+        it with, which are measured only for checks that compare nodes. The result is keyed by the
+        name of the check.
         """
         samples = await asyncio.gather(
             *(
