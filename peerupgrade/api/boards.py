@@ -50,7 +50,7 @@ class Boards:
         self._following: asyncio.Task[None] | None = None
 
     async def follow(self) -> AsyncGenerator[Board]:
-        """Yield the whole state of the cluster first, and after that only its changes."""
+        """Yield the updates for one viewer of the live page: the whole state, then only changes."""
         viewer: asyncio.Queue[Board | None] = asyncio.Queue(_UNREAD_MAX)
         if self._following is None:
             self._latest = _Latest()
@@ -115,9 +115,10 @@ class _Latest:
     _quiet: int = 0
 
     def update(self, view: NodeView, report: ClusterReport) -> Board | None:
-        """Update the state from a cluster report, and return the changes to send to viewers.
+        """Update the live page's state from a cluster report; return the changes for its viewers.
 
-        If nothing has changed, the result is usually None, and now and then an empty update.
+        If nothing has changed, the result is usually None, and now and then an empty update. `view`
+        is the node that serves the page.
         """
         status, gossip = view.status(), view.gossip()
         before, known = self.board, self._members

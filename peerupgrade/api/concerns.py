@@ -49,8 +49,9 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Return the reasons why an upgrade waits, grouped for display.
 
-    A reason that applies to several nodes is listed once. The reason "a rollout is under way" is
-    omitted, because the status line above the list already says so.
+    A reason that applies to several nodes is listed once. The mere fact that a node-by-node upgrade
+    is in progress is not listed, because the status line that is displayed above the list already
+    says so.
     """
     return find_concerns(
         blocker for blocker in blockers if blocker.code != rollout_reasons.under_way.code

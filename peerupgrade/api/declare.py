@@ -19,7 +19,7 @@ R = TypeVar("R")
 
 
 class Caller(Protocol):
-    """Sends requests to a node."""
+    """The interface of a client that sends requests to the HTTP API of a node."""
 
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
         """Send a request to an endpoint of the node, and return the decoded response."""
@@ -43,7 +43,7 @@ class Endpoint(Generic[P, Q, R]):
         request, response: The types of the request and of the response. The response is text if
             `media_type` is not JSON.
         text: A description in one line.
-        scope: The access that a caller needs.
+        scope: The level of access that a caller's token needs.
         media_type: The media type of the response.
         is_slow: Whether a request may take minutes. It is then cancelled when the node stops.
     """

@@ -244,7 +244,7 @@ class DataOperations:
 
 
 class UpgradeOperations:
-    """The endpoints that plan, start, show and control rollouts and downgrades."""
+    """The endpoints that plan, start, show and control node-by-node upgrades and downgrades."""
 
     upgrade = Get(
         "/v1/upgrade",

@@ -65,7 +65,10 @@ class Guard:
         self._limits = SourceLimits(_REQUESTS_PER_S, _REQUESTS_BURST)
 
     def check(self, request: web.Request, scope: Scope) -> str:
-        """Check that a request may use an endpoint that needs the access `scope`.
+        """Check that a request may use an endpoint that needs the level of access `scope`.
+
+        The request is refused if its token is insufficient, if it comes from another site's web
+        page, or if its client sends too many requests.
 
         Returns:
             The name of the request's token, or "" if there is no named token.

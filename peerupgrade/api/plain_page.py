@@ -12,7 +12,10 @@ from peerupgrade.guide.html import make_document
 
 
 def plain_page(cluster: Cluster, members: Members, why: Why) -> str:
-    """Render the status of the cluster as an HTML page for browsers without JavaScript."""
+    """Render the status of the cluster as an HTML page for browsers without JavaScript.
+
+    `why` lists the reasons why an upgrade has not finished.
+    """
     headline = make_headline(why.blockers, None, members.members, members.now_ms)
     facts = (
         ("acting version", cluster.acting or "none yet"),

@@ -41,7 +41,13 @@ text.confirmed { fill: #b34700 }
 
 @dataclass(frozen=True, slots=True)
 class _Area:
-    """Where the curves are drawn, in pixels, and the time that they cover."""
+    """The plotting area of the chart that shows how the members switched to a new version.
+
+    Attributes:
+        width: The width of the whole picture, in pixels.
+        top: The y coordinate of the upper edge of the area.
+        end_ms: The time at the right end of the time axis.
+    """
 
     width: int  # of the picture
     top: int
@@ -119,7 +125,10 @@ def raise_picture(timeline: RaiseTimeline, width: int = WIDTH) -> str:
 
 
 def draw_text(x: float, y: float, words: str, kind: str = "", anchor: str = "start") -> str:
-    """Return an SVG `<text>` element at a position; `kind` is its CSS class."""
+    """Return an SVG `<text>` element at a position; `kind` is its CSS class.
+
+    `anchor` is the part of the text that lies at `x`: `start`, `middle` or `end`.
+    """
     place = f'x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}"'
     return f'<text {place} class="{kind}">{escape(escape_control_characters(words))}</text>'
 

@@ -60,7 +60,10 @@ def freshness(report: ClusterReport) -> dict[str, Any]:
 
 
 def newest_record(report: ClusterReport, node: NodeStatus) -> ClusterRecord | None:
-    """Return the newer of two copies of the cluster's state: the store's and the node's own."""
+    """Return the newer of two copies of the cluster's state: the store's and the node's own.
+
+    Return None if neither copy exists.
+    """
     stored = report.snapshot.record if report.snapshot is not None else None
     if stored is None or node.record is None:
         return stored or node.record
@@ -156,7 +159,10 @@ def cluster_response(
 
 
 def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
-    """Convert the cluster record to its API form; for None, all fields have their defaults."""
+    """Convert the cluster's state, such as its versions and its master, to its API form.
+
+    If `record` is None, the result describes a cluster that has not formed yet.
+    """
     known = record if record is not None else ClusterRecord(generation="")
     downgrade = repartition = None
     if known.downgrade is not None:
@@ -192,7 +198,10 @@ def why_response(report: ClusterReport, refused: Sequence[str] = ()) -> status.W
 
 
 def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
-    """Make the response of `/v1/history`; entries of older releases may have fewer fields."""
+    """Build the response of `/v1/history`, which lists the changes of the cluster's state.
+
+    Entries that older releases have written may have fewer fields, which get empty values.
+    """
     return status.History(
         entries=tuple(
             status.HistoryEntry(
@@ -247,7 +256,11 @@ def members_response(
 def member_list(
     report: ClusterReport, record: ClusterRecord | None, gossip: GossipView | None
 ) -> list[members.Member]:
-    """List all members in name order, and the nodes that are known only through gossip."""
+    """Return the API form of all nodes in the store or in `gossip`, in the order of their names.
+
+    `gossip` has what the answering node has heard from other nodes directly, or is None if that is
+    turned off. It may include nodes that the store does not list as members.
+    """
     stored = report.snapshot.members if report.snapshot is not None else {}
     sightings = gossip.sightings if gossip is not None else {}
     return [
@@ -262,7 +275,7 @@ def member_response(
     record: ClusterRecord | None,
     gossip: GossipView | None,
 ) -> members.Member:
-    """Make the response about one node, from the store and from gossip.
+    """Return the API form of one node: its versions, its state and whether it is reachable.
 
     The store knows the members and their versions. Gossip, the packets that nodes send to each
     other directly, shows which nodes are reachable. While the store does not answer, what a node
@@ -409,7 +422,10 @@ def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachabili
 
 
 def _collection_progress(collection: progress.CollectionProgress) -> conversion.CollectionProgress:
-    """Convert the progress of one collection's data conversion to its API form."""
+    """Return the API form of the progress of converting one collection to a new format.
+
+    A collection is a named set of records that all nodes share.
+    """
     return conversion.CollectionProgress(
         name=collection.collection,
         format=collection.target or None,
@@ -444,7 +460,10 @@ def rehearsal_response(found: Sequence[Rehearsal]) -> conversion.Rehearsal:
 
 
 def _collection_rehearsal(rehearsal: Rehearsal) -> conversion.CollectionRehearsal:
-    """Convert the result of one collection's trial conversion to its API form."""
+    """Return the API form of the result of converting a sample of one collection as a trial.
+
+    A collection is a named set of records that all nodes share.
+    """
     return conversion.CollectionRehearsal.of(
         rehearsal,
         name=rehearsal.collection,
@@ -462,7 +481,11 @@ def _collection_rehearsal(rehearsal: Rehearsal) -> conversion.CollectionRehearsa
 
 
 def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrade.Upgrade:
-    """Build the response of `/v1/upgrade`: the current rollout, and the last that ended."""
+    """Build the response of `/v1/upgrade`: the current rollout, and the last that ended.
+
+    A rollout upgrades one node after the other. `gossip` shows which nodes the answering node can
+    reach directly, or is None if that is turned off.
+    """
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
     view = None
@@ -487,9 +510,10 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 
 def _warnings(view: RolloutView) -> tuple[str, ...]:
-    """Return warnings about failures that a rollout would miss on the nodes still to upgrade.
+    """Return warnings about the safeguards that the node-by-node upgrade in progress lacks.
 
-    For example, these nodes may have no health probe.
+    For example, the nodes that are still to be upgraded may have no health probe, so that a crash
+    would go unnoticed.
     """
     if not view.rollout.phase.goes_forward or view.rollout.kind is RolloutKind.PREPARATION:
         return ()

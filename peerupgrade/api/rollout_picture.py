@@ -86,7 +86,7 @@ def rollout_picture(cluster: str, timeline: Timeline, width: int) -> str:
 
 
 def part_kind(part: TimelinePart) -> str:
-    """Return the name that selects the colour of a bar in the timeline of a rollout.
+    """Return the name that selects the colour of a bar in the chart of the nodes' upgrade steps.
 
     That is the bar's upgrade step, "failed" if the step has failed or its result is unknown, or ""
     if the step has no colour of its own.

@@ -73,7 +73,7 @@ _Generator: TypeAlias = Callable[[Any, Q], AsyncGenerator[R]]
 
 
 def _answers(declared: Call[Any, Q, R]) -> Callable[[_Handler[Q, R]], _Handler[Q, R]]:
-    """Decorator: use a method as the handler of an endpoint."""
+    """Decorator: register a method as the handler of the HTTP endpoint `declared`."""
 
     def register(handler: _Handler[Q, R]) -> _Handler[Q, R]:
         HANDLERS[declared.name] = handler
@@ -83,7 +83,7 @@ def _answers(declared: Call[Any, Q, R]) -> Callable[[_Handler[Q, R]], _Handler[Q
 
 
 def _streams(declared: Stream[Any, Q, R]) -> Callable[[_Generator[Q, R]], _Generator[Q, R]]:
-    """Decorator: use an asynchronous generator as the handler of a stream."""
+    """Decorator: register an asynchronous generator as the handler of a streaming endpoint."""
 
     def register(handler: _Generator[Q, R]) -> _Generator[Q, R]:
         HANDLERS[declared.name] = handler

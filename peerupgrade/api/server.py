@@ -118,8 +118,8 @@ async def _read_parameters(request: web.Request, endpoint: Endpoint[Any, Any, An
 def _said(part: str, error: msgspec.ValidationError) -> str:
     """Return a readable message for a validation error in a request's query or body.
 
-    `part` names the part of the request that is invalid. The message must also suit users of the
-    command line, who see it if an argument is invalid.
+    `part` is "query" or "body". The message must also suit users of the command line, who see it if
+    an argument is invalid.
     """
     length_error = _LENGTH.fullmatch(str(error))
     if length_error is None:
@@ -186,7 +186,10 @@ class _SlowRequests:
 
     @contextmanager
     def tracked(self, endpoint: Endpoint[Any, Any, Any]) -> Iterator[None]:
-        """Track the current task if the endpoint is slow."""
+        """During the block, let `cancel` end the current request if its endpoint is marked as slow.
+
+        A slow endpoint is one whose requests may take minutes, and would delay the node's stop.
+        """
         task = asyncio.current_task()
         assert task is not None
         if endpoint.is_slow:
@@ -197,7 +200,7 @@ class _SlowRequests:
             self._tasks.discard(task)
 
     async def cancel(self, _app: web.Application) -> None:
-        """Cancel all slow requests."""
+        """Cancel the running requests that may take minutes, so that the server can stop."""
         for task in self._tasks:
             task.cancel()
 

@@ -46,10 +46,15 @@ class Concern(Response, frozen=True, kw_only=True):
 class Board(Freshness, frozen=True, kw_only=True):
     """An update for the live page: the whole cluster state at first, then only what has changed.
 
+    The parts of the page are the cluster's state, the node-by-node upgrade, the reasons why an
+    upgrade waits (`why`), a summary in one line (`headline`), and those reasons in groups
+    (`concerns`).
+
     Attributes:
         name: The name of the cluster.
         answered_by: The name of the answering node.
-        cluster, upgrade, why, headline, concerns: The new value, or null if it is unchanged.
+        cluster, upgrade, why, headline, concerns: The new content of this part of the page, or null
+            if it is unchanged.
         members: New and changed members, without the time of their last contact.
         gone: The names of former members.
     """

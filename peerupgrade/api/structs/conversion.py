@@ -10,6 +10,8 @@ from peerupgrade.api.structs.base import Response
 class CollectionProgress(Response, frozen=True, kw_only=True):
     """The progress of converting one collection of shared data to a new format.
 
+    A collection is a named set of records that all nodes share.
+
     Attributes:
         format: The target format; null if no member knows it.
         to_convert: The number of records left to convert, not counting those that have failed.
@@ -17,7 +19,7 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
         remaining_s: The estimated seconds until the end; null without an estimate.
         converter: The name of the node that converts, or last did; null if none ever did.
         parked: The number of records that could not be converted.
-        skipped: The number of records that an operator has set aside.
+        skipped: The number of records that an operator has chosen to leave unconverted.
     """
 
     name: str = ""
@@ -71,6 +73,8 @@ class RehearsalFailure(Response, frozen=True, kw_only=True):
 class CollectionRehearsal(Response, frozen=True, kw_only=True):
     """The result of a trial conversion of a sample from one collection; nothing was written.
 
+    A collection is a named set of records that all nodes share.
+
     Attributes:
         format: The target format.
         to_convert: The number of records in another format.
@@ -82,7 +86,7 @@ class CollectionRehearsal(Response, frozen=True, kw_only=True):
         before_bytes, after_bytes: The size of the converted records before and after the
             conversion.
         codec_s: The seconds spent converting the sample.
-        estimated_s: The estimated time for all records, on one node at full pace.
+        estimated_s: The estimated time for all records, if one node converts them at full speed.
     """
 
     name: str = ""

@@ -11,10 +11,13 @@ from peerupgrade.api.structs.status import Health
 class Reachability(Response, frozen=True, kw_only=True):
     """Whether the answering node can reach another node directly, by gossip packets.
 
+    Gossip is the exchange of packets directly between nodes, by which they find out which of them
+    are reachable.
+
     Attributes:
         gossip_state: `alive`, `suspected`, `failed`, `left` or `unknown`; null if the answering
             node does not gossip.
-        reported_by: The node that reported it as suspected or failed.
+        reported_by: The node that reported it as suspected of having failed, or as failed.
         last_contact_s: The seconds since its last packet; null if there was none.
         rtt_ms: The round-trip time; null if not measured.
         gossip_address: Where it receives gossip packets, as `host:port`.
@@ -44,10 +47,10 @@ class Member(Reachability, frozen=True, kw_only=True):
             has confirmed.
         callback_failure: Why it could not switch to the acting version, or empty.
         drained: Whether it has stopped taking new work.
-        has_slot: Whether a rollout or a script may take it down now.
+        has_slot: Whether an upgrade or a script has permission to take it down now.
         policy: What the member does while it cannot reach the store: `freeze` (keeps serving at its
-            version), `suspend` (stops when its lease ends), or `serve` (runs in a short-lived
-            container, and serves with its last known version).
+            version), `suspend` (stops when its membership expires), or `serve` (runs in a
+            short-lived container, and serves with its last known version).
         release: The release of peerupgrade that it runs.
     """
 
@@ -127,7 +130,7 @@ class GossipNode(Reachability, frozen=True, kw_only=True):
 
 
 class GossipZone(Response, frozen=True, kw_only=True):
-    """The nodes of one zone, such as a data centre."""
+    """The nodes of one zone, such as a data centre, as known from packets they send directly."""
 
     name: str = ""
     nodes: tuple[GossipNode, ...] = ()

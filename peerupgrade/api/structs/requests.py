@@ -72,11 +72,11 @@ class HistoryPage(Request, frozen=True, kw_only=True):
 
 
 class RaiseOf(Request, frozen=True, kw_only=True):
-    """A request for the picture of one rise of the acting version.
+    """A request for a chart of how quickly the nodes switched to a new acting version.
 
     Attributes:
-        at_ms: The time of the raise, as in the response of `raises`. The default is the latest
-            raise.
+        at_ms: The time of that switch, as in the response of `raises`. The default is the latest
+            switch.
         width: The width of the picture in pixels.
     """
 
@@ -102,7 +102,8 @@ class SetHold(Request, frozen=True, kw_only=True):
     """A request to keep the acting version from rising.
 
     Attributes:
-        for_s: The duration of the hold. Without it, the hold lasts until it is released.
+        for_s: How long the version is held back. Without it, that lasts until an operator releases
+            it.
     """
 
     by: Line
@@ -235,7 +236,7 @@ class Rehearse(Request, frozen=True, kw_only=True):
 
 
 class PictureSize(Request, frozen=True, kw_only=True):
-    """A request for the picture of the latest rollout.
+    """A request for a chart of each node's steps in the latest node-by-node upgrade.
 
     Attributes:
         width: The width of the picture in pixels.
@@ -253,7 +254,7 @@ class PlanUpgrade(Request, frozen=True, kw_only=True):
             from nodes that already have the new version.
         skip: The names of nodes to leave out.
         sample: The number of records from each collection of shared data to convert as a trial.
-        strategy: The options of the rollout.
+        strategy: The options of the upgrade, such as how many nodes may be down at a time.
     """
 
     version: VersionText
@@ -299,7 +300,7 @@ class StartTask(Request, frozen=True, kw_only=True):
 
 
 class ChangeUpgrade(Request, frozen=True, kw_only=True):
-    """A request to change options of the rollout in progress.
+    """A request to change options of the node-by-node upgrade in progress, such as its pace.
 
     Attributes:
         strategy: The options to change; the others keep their value.
@@ -323,10 +324,10 @@ class RetryNode(Request, frozen=True, kw_only=True):
 
 
 class SkipNode(Request, frozen=True, kw_only=True):
-    """A request to leave one node out of the rollout in progress.
+    """A request to leave the node `name` out of the node-by-node upgrade in progress.
 
     Attributes:
-        now: Stop the running step instead of waiting for its end.
+        now: Stop the node's running upgrade step instead of waiting for its end.
     """
 
     name: Line
@@ -336,11 +337,11 @@ class SkipNode(Request, frozen=True, kw_only=True):
 
 
 class AbortUpgrade(Request, frozen=True, kw_only=True):
-    """A request to abort the rollout in progress.
+    """A request to abort the node-by-node upgrade in progress.
 
     Attributes:
         rollback: Reinstall the previous version on every upgraded node.
-        now: Stop running steps instead of waiting for their end.
+        now: Stop the nodes' running upgrade steps instead of waiting for their end.
     """
 
     by: Line

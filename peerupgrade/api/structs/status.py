@@ -50,7 +50,7 @@ class Ready(Probe, frozen=True, kw_only=True):
 
 
 class NodeInfo(Response, frozen=True, kw_only=True):
-    """Status of the answering node.
+    """The state of the node that answers the request, such as its versions and its role.
 
     Attributes:
         operating: The version that the node behaves as; null while it may not serve (see `reason`).
@@ -90,9 +90,8 @@ class Acting(Response, frozen=True, kw_only=True):
 
     Attributes:
         operating: The version that the program should behave as.
-        provisional: The next version, while a rollout tries it out before the acting version rises.
-            The program may already use new behaviour that can be taken back, because it stores
-            nothing.
+        provisional: The next version, while it is on trial before the acting version rises. The
+            program may already use new behaviour that can be taken back, because it stores nothing.
         settled: Whether every member has confirmed the acting version.
         data: All shared data is in the format of this version or newer.
         revision: A number that grows with each change. Pass it as `wait` in the next request, to
@@ -110,7 +109,10 @@ class Acting(Response, frozen=True, kw_only=True):
 
 
 class Hold(Response, frozen=True, kw_only=True):
-    """An order that keeps the acting version from rising, or pauses a rollout or data conversion.
+    """An operator's or the master's order that pauses a part of an upgrade.
+
+    It keeps the acting version from rising, or pauses the upgrade of further nodes or the
+    conversion of shared data.
 
     Attributes:
         until: When it ends by itself; null if an operator must end it.
@@ -171,8 +173,8 @@ class RequestedDowngrade(Response, frozen=True, kw_only=True):
     """An operator's request to lower the acting version.
 
     Attributes:
-        started: Whether the first phase has begun, in which the store refuses data in the formats
-            of newer versions.
+        started: Whether the store has begun to refuse data in the formats of newer versions, which
+            precedes the lowering.
     """
 
     version: str = ""
@@ -349,7 +351,7 @@ class HistoryEntry(Response, frozen=True, kw_only=True):
         kind: The kind of change.
         by: The node or operator that made it.
         before, after: The acting version before and after the change.
-        inputs: The data that the decision was based on.
+        inputs: The details of the change, or the facts that led to it, as text.
     """
 
     id: str = ""
@@ -375,7 +377,11 @@ class History(Response, frozen=True, kw_only=True):
 
 
 class SlowMember(Response, frozen=True, kw_only=True):
-    """One of the last members to confirm a new acting version."""
+    """One of the last members to confirm that it has switched to a new acting version.
+
+    Attributes:
+        confirmed_ms: When it confirmed, in milliseconds since the rise of the version began.
+    """
 
     name: str = ""
     confirmed_ms: float = 0.0
@@ -388,15 +394,15 @@ class Raise(Response, frozen=True, kw_only=True):
     which the master closes the cluster to the old release.
 
     Attributes:
-        before, version: The acting version before and after the raise.
+        before, version: The acting version before and after the rise.
         at: When the cluster was closed to the old release.
         nodes: The number of members that have confirmed the version.
         acknowledged_ms: When members acknowledged that first step; only a sample in a large
             cluster.
         raised_ms: When the acting version rose.
         persisted_ms: When members had the new version on disk.
-        switched_ms: When members began to operate at it.
-        confirmed_ms: When members confirmed that they operate at it.
+        switched_ms: When members began to behave as the new version.
+        confirmed_ms: When members confirmed that they behave as the new version.
         settled_ms: When the last member had confirmed.
         slowest: The last members to confirm.
     """
@@ -420,7 +426,7 @@ class Raises(Response, frozen=True, kw_only=True):
     """The timings of the latest rises of the acting version.
 
     Attributes:
-        raises: The latest raises, newest first.
+        raises: The timings of each rise, newest first.
     """
 
     raises: tuple[Raise, ...] = ()
@@ -431,7 +437,8 @@ class OutputLine(Response, frozen=True, kw_only=True):
 
     Attributes:
         id: A unique, ascending number.
-        source: `program`, or the setting of the step, such as `install_command`.
+        source: `program`, or the name of the setting whose command printed the line, such as
+            `install_command`.
     """
 
     id: int = 0

@@ -54,16 +54,16 @@ else:
 
 
 def options_of(strategy: rollout_options.Strategy) -> StrategyOptions:
-    """Convert a rollout's strategy (its pace and its checks) to the form used in the HTTP API."""
+    """Convert the options of a node-by-node upgrade, such as its pace, to their API form."""
     values = rollout_options.to_options(strategy)
     share = values.pop("budget_percent")
     return StrategyOptions(**values | ({"budget": f"{share}%"} if share else {}))
 
 
 def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
-    """Convert the rollout options of a response to a strategy, ignoring values it cannot parse.
+    """Convert the options of a node-by-node upgrade from their API form to the internal one.
 
-    Such values come from newer releases.
+    Values that cannot be parsed are ignored, because they come from newer releases.
     """
     strategy = rollout_options.ONE_BY_ONE
     for name, value in _given(options).items():
@@ -75,7 +75,9 @@ def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
 
 
 def changes_in(options: StrategyChanges) -> rollout_options.Changes:
-    """Parse the rollout options that a request sets, such as how many nodes may be down at once.
+    """Parse the upgrade options that a request sets, such as how many nodes may be down at once.
+
+    The result has only those options, by name.
 
     Raises:
         ConfigError: A value is invalid.
@@ -84,6 +86,6 @@ def changes_in(options: StrategyChanges) -> rollout_options.Changes:
 
 
 def _given(options: Any) -> dict[str, Any]:
-    """Return the rollout options that are not None, as a dictionary by name."""
+    """Return the options of a node-by-node upgrade that are not None, as a dictionary by name."""
     values = {name: getattr(options, name, None) for name in rollout_options.OPTIONS}
     return {name: value for name, value in values.items() if value is not None}

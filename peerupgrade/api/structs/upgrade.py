@@ -14,13 +14,14 @@ class RolloutMember(Response, frozen=True, kw_only=True):
     """The progress of one node in a rollout, which upgrades the nodes in turn.
 
     Attributes:
-        membership: `serving`, `standby` or `away`.
+        membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
+            being upgraded).
         reachable: False if the answering node cannot reach this node directly; null if that is
             unknown.
         state: `waiting`, `in_progress`, `done` or `skipped`.
         step, step_state, attempt, note: The current step of its upgrade, with that step's state,
-            attempt and message. While the node waits, they describe the step `prepare`. They are
-            null or empty before any step has begun.
+            attempt and message. While the node waits, they describe the step `prepare`, such as a
+            download. They are null or empty before any step has begun.
     """
 
     name: str = ""
@@ -50,7 +51,8 @@ class Rollout(Response, frozen=True, kw_only=True):
         rolling_back: The nodes that are rolled back because they became unhealthy.
         prepare_only: Whether the rollout ends once every node has run the step `prepare`, such as a
             download.
-        task: What every node runs instead of an upgrade; empty if `version` is installed.
+        task: What every node runs instead of an upgrade, such as a restart; empty if the rollout
+            installs `version`.
         downgrade: Whether `version` is older than what the nodes have.
         done, total: The number of finished nodes, and of all nodes.
         remaining_s: The estimated seconds until the end; null without an estimate.
@@ -80,13 +82,15 @@ class Rollout(Response, frozen=True, kw_only=True):
 
 
 class EndedRollout(Response, frozen=True, kw_only=True):
-    """A rollout that has ended.
+    """A rollout that has ended; a rollout upgrades one node after the other.
 
     Attributes:
-        outcome: `done`, `prepared`, `aborted` or `rolled back`.
+        outcome: `done`, `prepared` (the nodes only got the version ready, as requested), `aborted`
+            or `rolled back`.
         skipped: The nodes that were left out.
         cause: Why it was rolled back, if no operator requested it.
-        task: What every node ran instead of an upgrade; empty if `version` was installed.
+        task: What every node ran instead of an upgrade, such as a restart; empty if the rollout
+            installed `version`.
         all_left_out: Whether nothing has happened on any node, because all were skipped or have
             failed.
     """
@@ -127,6 +131,8 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
 class TimelinePart(Response, frozen=True, kw_only=True):
     """A period in the timeline of a rollout: one step of a node's upgrade, or a pause.
 
+    A rollout upgrades one node after the other.
+
     Attributes:
         what: The step, followed by its state unless it simply ran, such as `install failed`; empty
             if it is not known.
@@ -139,10 +145,10 @@ class TimelinePart(Response, frozen=True, kw_only=True):
 
 
 class TimelineNode(Response, frozen=True, kw_only=True):
-    """One node in the timeline of a rollout.
+    """The periods that one node has spent in each step of its upgrade.
 
     Attributes:
-        parts: The steps of its upgrade; empty while it waits.
+        parts: The periods; empty while the node waits to be upgraded.
     """
 
     name: str = ""
@@ -151,6 +157,9 @@ class TimelineNode(Response, frozen=True, kw_only=True):
 
 class Timeline(Response, frozen=True, kw_only=True):
     """The timeline of the latest rollout, as far as the cluster's history still records it.
+
+    A rollout upgrades one node after the other. The timeline shows when each node ran each of its
+    steps.
 
     Attributes:
         title: A title such as `rollout to 2.0`; empty if there was no rollout.
@@ -173,8 +182,10 @@ class PlannedNode(Response, frozen=True, kw_only=True):
     """A node in the plan of an upgrade.
 
     Attributes:
-        membership: `serving`, `standby` or `away`.
-        reachable: False if its lease has ended, or the answering node cannot reach it directly.
+        membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
+            being upgraded).
+        reachable: False if its membership has expired, or the answering node cannot reach it
+            directly.
         resigns: Whether it hands the role of master over before it is taken down.
         slot_by: The holder of the permission to take it down; null if there is none.
     """
@@ -195,7 +206,7 @@ class Batch(Response, frozen=True, kw_only=True):
     Attributes:
         after: What the batch waits for. With `place`, it starts as soon as fewer nodes are down
             than allowed; with `all`, once all earlier nodes are back; with `resume`, once an
-            operator resumes the rollout.
+            operator resumes the paused upgrade.
         starts_at: The estimated start.
     """
 
@@ -211,7 +222,7 @@ class Capacity(Response, frozen=True, kw_only=True):
     A zone is a group of nodes, such as a data centre.
 
     Attributes:
-        down_max: How many members the rollout takes down at the same time.
+        down_max: How many members the upgrade takes down at the same time.
     """
 
     zone: str = ""
@@ -222,6 +233,8 @@ class Capacity(Response, frozen=True, kw_only=True):
 
 class IntermediateVersion(Response, frozen=True, kw_only=True):
     """A version that the cluster must be upgraded to first, before the planned one.
+
+    One is needed if the planned release no longer supports a version that is still in use.
 
     Attributes:
         exists: False if no version is suitable, because the range from `at_least` to `below` is
@@ -251,6 +264,8 @@ class PlannedSteps(Response, frozen=True, kw_only=True):
 class PlannedConversion(Response, frozen=True, kw_only=True):
     """How an upgrade would convert one collection of shared data.
 
+    A collection is a named set of records that all nodes share.
+
     Attributes:
         to_convert: The number of records to convert; null while no member knows the new format.
     """
@@ -265,7 +280,7 @@ class PlannedConversion(Response, frozen=True, kw_only=True):
 
 
 class UpgradePlan(Freshness, frozen=True, kw_only=True):
-    """What an upgrade would do.
+    """What an upgrade to `version` would do, and whether it could finish.
 
     Attributes:
         ok: Whether the upgrade could finish; otherwise see `blockers`.
@@ -274,8 +289,8 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         order: The nodes to upgrade, first to last.
         batches: The same nodes, grouped by when they are down.
         starts_at: The earliest start; null if there is nothing to do.
-        turn_s: The duration of a node upgrade in the last rollout.
-        duration_s: The estimated duration of the whole rollout.
+        turn_s: How long one node took in the last node-by-node upgrade.
+        duration_s: The estimated duration of the whole upgrade.
         done: The nodes that already have the version.
         skipped: The nodes that are left out.
         no_rehearsal: Why no sample of the shared data was converted as a trial, or empty.
@@ -324,8 +339,8 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
         lowers: Whether the acting version would fall.
         records: The number of records of shared data.
         order: The nodes that get `version` installed, first to last.
-        strategy: The options of that rollout; null if nothing is installed.
-        warnings: The safeguards that are missing from that rollout.
+        strategy: The options for installing it node by node; null if nothing is installed.
+        warnings: The safeguards that this installation would lack, such as health checks.
     """
 
     ok: bool = False
@@ -343,7 +358,8 @@ class Admission(Response, frozen=True, kw_only=True):
     """How the cluster would answer a node that asks to join with a given version.
 
     Attributes:
-        membership: The state that the node would get; null if it would be refused.
+        membership: The state that the node would get, such as `serving` or `standby` (it may not
+            serve yet); null if it would be refused.
         rule: The id of the rule by which the node would be refused or could not serve yet.
     """
 
@@ -352,7 +368,9 @@ class Admission(Response, frozen=True, kw_only=True):
 
 
 class Deployment(Freshness, frozen=True, kw_only=True):
-    """Whether a node with these versions would be admitted.
+    """The answer to whether a node with the installed version `version` could join the cluster.
+
+    `lowest_supported` is the oldest version that this release can work with.
 
     Attributes:
         ok: Whether a new node would be admitted; otherwise `error` and `hint` explain why not.
