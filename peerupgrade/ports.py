@@ -43,7 +43,9 @@ class Store(Protocol):
         ...
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the cluster's history, newest first, with ids.
+        """Return the newest `count` entries of the log of the cluster's changes, newest first.
+
+        Each entry is a dictionary of its fields, including its `id`.
 
         Raises:
             UnavailableError: The store does not answer.
@@ -81,7 +83,7 @@ class Store(Protocol):
 
 
 class LockServer(Protocol):
-    """One of the independent servers whose lock elects the master, the node that decides.
+    """One of the independent servers that elect the master, by granting a lock to one node.
 
     Attributes:
         failure: Why the last request was not answered; None if it was.
@@ -90,7 +92,7 @@ class LockServer(Protocol):
     failure: Failed | None
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Ask the server once to grant, extend or release the master's lock.
+        """Ask the server once to grant, extend or release the lock that makes a node the master.
 
         The reply's `answered` is False if the server did not answer in time.
         """
@@ -127,7 +129,7 @@ class Bus(Protocol):
 
 
 class SendFault(StrEnum):
-    """The reasons for which a gossip packet could not be sent."""
+    """The reasons for which a packet could not be sent directly to another node (gossip)."""
 
     NO_ADDRESS = "no_address"  # the target is not HOST:PORT with an IP address
     NO_ROUTE = "no_route"  # the machine has no route to the target
@@ -139,7 +141,12 @@ class SendFault(StrEnum):
 
 @dataclass(slots=True)
 class Traffic:
-    """Counts the gossip packets that a node has sent, received and dropped since its start."""
+    """Counts the packets that a node has exchanged directly with other nodes since its start.
+
+    Attributes:
+        unsent: The packets that could not be sent, by reason.
+        refused: The received packets that were refused, by reason.
+    """
 
     sent: int = 0
     sent_bytes: int = 0  # of frames, without the headers of the network
@@ -149,7 +156,11 @@ class Traffic:
 
 
 class Transport(Protocol):
-    """Carries gossip packets between nodes. They may be lost, duplicated, delayed or reordered."""
+    """Carries gossip packets, which may be lost, duplicated, delayed or reordered.
+
+    Gossip is the exchange of packets directly between nodes, by which they find out which of them
+    are reachable.
+    """
 
     @property
     def address(self) -> str:
@@ -162,7 +173,9 @@ class Transport(Protocol):
         ...
 
     async def start(self, receive: Callable[[Packet, str], None]) -> None:
-        """Start receiving gossip packets. A second call only replaces `receive`.
+        """Start receiving the packets that other nodes send directly to this one (gossip).
+
+        A second call only replaces `receive`.
 
         Args:
             receive: The function to call with each packet and the `host:port` that it came from,
@@ -171,12 +184,14 @@ class Transport(Protocol):
         ...
 
     def send(self, to: str, packet: Packet) -> None:
-        """Send a gossip packet without waiting. A failure is counted instead of raised.
+        """Send a packet directly to another node, without waiting.
+
+        A failure is counted instead of raised.
 
         Args:
             to: A `host:port` with an IP address.
-            packet: The packet. If it carries more heartbeats of nodes than fit into a datagram, the
-                last ones are left out.
+            packet: The packet. If it carries more heartbeats (announcements of a node's state) than
+                fit into a datagram, the last ones are left out.
         """
         ...
 

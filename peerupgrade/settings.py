@@ -391,7 +391,11 @@ class Settings:
 
     @property
     def shown_labels(self) -> dict[str, str]:
-        """The labels that other nodes see: `labels`, plus the setting `build` if it is given."""
+        """The labels that other nodes see: `labels`, plus the setting `build` if it is given.
+
+        Labels are names with values that describe a node, for example to choose the order of an
+        upgrade.
+        """
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
 
     def _missing(self) -> Iterator[ConfigError]:

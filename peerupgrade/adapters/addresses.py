@@ -89,6 +89,8 @@ async def resolve_one(what: str, address: str) -> SocketAddress:
 def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
     """Bind a UDP and a TCP socket to the same port. Port 0 chooses one that is free for both.
 
+    Return the UDP socket, and the TCP socket, which already listens.
+
     Raises:
         ConfigError: The address cannot be used.
     """

@@ -9,7 +9,10 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class BoottimeClock:
-    """A monotonic clock that also runs while the machine sleeps, so that leases expire then."""
+    """A monotonic clock that also runs while the machine sleeps.
+
+    A membership with a time limit (a lease) must also expire during such a sleep.
+    """
 
     # The seconds since boot. A system without such a clock uses its monotonic clock instead.
     now_s = staticmethod(partial(time.clock_gettime, _CLOCK))

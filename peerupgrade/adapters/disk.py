@@ -110,7 +110,10 @@ def is_in_use(directory: Path) -> bool:
 
 
 class NoDisk:
-    """A disk that saves nothing, for a node in a short-lived container, which never restarts."""
+    """A stand-in for the disk that saves nothing, for a node in a short-lived container.
+
+    Such a node never restarts, so it needs no saved state.
+    """
 
     def load(self) -> PersistedState:
         """Return an empty state."""

@@ -57,7 +57,10 @@ _PAUSE_S = 0.1  # when the process has no free file descriptors
 
 @asynccontextmanager
 async def gossip_link(settings: Settings) -> AsyncIterator[GossipLink | None]:
-    """Bind a node's gossip sockets for the duration of a block; yield None if it has no gossip.
+    """Open a node's gossip sockets for the duration of a block, and yield the link to them.
+
+    Gossip is the exchange of packets directly between nodes, by which they find out which of them
+    are reachable. If the settings turn it off, None is yielded.
 
     Raises:
         ConfigError: The address cannot be used, or the keyring cannot be read.
@@ -75,7 +78,11 @@ async def gossip_link(settings: Settings) -> AsyncIterator[GossipLink | None]:
 
 
 class GossipLink:
-    """Sends and receives a node's gossip packets over UDP and TCP. Create it with `bind`."""
+    """Sends and receives a node's gossip packets over UDP and TCP. Create it with `bind`.
+
+    Gossip is the exchange of packets directly between nodes, by which they find out which of them
+    are reachable.
+    """
 
     def __init__(
         self,
@@ -101,12 +108,15 @@ class GossipLink:
     async def bind(
         cls, gossip: str, cluster: str, *, keyring: str = "", advertise: str = ""
     ) -> GossipLink:
-        """Bind the gossip port and return the link. It receives packets only after `start`.
+        """Open the sockets for packets that nodes send to each other directly (gossip).
+
+        The returned link receives packets only after `start`.
 
         Args:
             gossip: The `host:port` to listen on. Port 0 means any free port.
             cluster: The name of the cluster. Packets of other clusters are refused.
-            keyring: The path of the keyring file. Without one, packets are not encrypted.
+            keyring: The path of the file with the encryption keys. Without one, packets are not
+                encrypted.
             advertise: The `host:port` at which other nodes reach this one, where port 0 means the
                 bound port. The default is the address of `gossip`.
 
@@ -134,7 +144,9 @@ class GossipLink:
         return self._traffic
 
     async def start(self, receive: Receive) -> None:
-        """Start receiving gossip packets. A second call only replaces `receive`.
+        """Start receiving the packets that other nodes send directly to this one (gossip).
+
+        A second call only replaces `receive`.
 
         Args:
             receive: The function to call with each packet and the `host:port` that it came from. If
@@ -169,12 +181,14 @@ class GossipLink:
     # --- sending ----------------------------------------------------------------------------------
 
     def send(self, to: str, packet: Packet) -> None:
-        """Send a gossip packet without waiting. A failure is counted instead of raised.
+        """Send a packet directly to another node, without waiting.
+
+        A failure is counted instead of raised.
 
         Args:
             to: A `host:port` with an IP address, because a name would have to be resolved first.
-            packet: The packet. If it carries more heartbeats of nodes than fit into a datagram, the
-                last ones are left out.
+            packet: The packet. If it carries more heartbeats (announcements of a node's state) than
+                fit into a datagram, the last ones are left out.
         """
         if self._is_closed:
             return

@@ -32,14 +32,14 @@ _FileState: TypeAlias = tuple[int, int, int, int]
 
 
 class KeyringFile:
-    """The file with the keys that encrypt the gossip between nodes."""
+    """The file with the keys that encrypt the packets which nodes send to each other (gossip)."""
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)
         self._loaded: _FileState | None = None
 
     def load(self) -> Keyring:
-        """Read the gossip keys from the file.
+        """Read the keys that encrypt the packets between nodes from the file.
 
         Raises:
             ConfigError: The file cannot be read, other users can read it, or it is not a keyring.
@@ -53,10 +53,10 @@ class KeyringFile:
             raise ConfigError(f"{self.path}: {error.args[0]}", hint=error.hint) from None
 
     def changed(self) -> Keyring | None:
-        """Read the keyring again if the file has changed.
+        """Read the encryption keys again if their file has changed.
 
         Returns:
-            The keyring; None if the file is unchanged or cannot be read. An error is logged once.
+            The keys; None if the file is unchanged or cannot be read. An error is logged once.
         """
         if self._file_state() == self._loaded:
             return None

@@ -62,8 +62,9 @@ class ListeningSockets:
     ) -> ListeningSockets:
         """Open listening sockets for a new release of the program.
 
-        Clients reach the new sockets only once `take_over` is called. The exception is a TCP port
-        on which the running release does not listen, which is reachable at once.
+        Clients reach the new sockets only once `take_over` is called, which switches them over from
+        the running release. The exception is a TCP port on which the running release does not
+        listen, which is reachable at once.
 
         Args:
             addresses: The addresses on which the program is to listen.

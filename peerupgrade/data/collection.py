@@ -92,7 +92,8 @@ class Access:
     Attributes:
         call: Sends a request to the store. It fails before the node was started.
         current_writer: Returns the identity that the node's writes must carry, and the version that
-            the node behaves as; None if it may not write. It fails before the node was started.
+            the node behaves as; None if it may not write. The store uses that identity to refuse an
+            outdated writer. It fails before the node was started.
         latency: Records the latency of the requests.
         parse: Parses a version by the cluster's rules for versions, such as PEP 440.
         keeps_types: Tells whether all members can read values that are stored with their types,
@@ -270,7 +271,10 @@ class Collection:
         await batch.commit()
 
     def batch(self) -> WriteBatch:
-        """Start a batch of changes that are made together or not at all."""
+        """Return an empty batch, whose writes and deletions are made together or not at all.
+
+        Add changes with its methods `put` and `delete`, and send them with `commit`.
+        """
         return WriteBatch(self)
 
     async def write(self, changes: Sequence[_Change]) -> tuple[int, ...]:
@@ -321,7 +325,7 @@ class Collection:
     async def _attempt(self, changes: Sequence[_Change]) -> tuple[Origin, Version, Reply]:
         """Encode the changes in the format that is active now, and send them to the store once.
 
-        Return the identity under which the node wrote, the version that it behaved as, and the
+        Return the node's identity as sent with the write, the version that it behaved as, and the
         store's reply.
         """
         if self._access.current_writer() is None:

@@ -47,6 +47,9 @@ class Format:
 class Formats:
     """The registered data formats of one collection, and the conversions between them.
 
+    A collection is a named set of records that all nodes share. Each format is named after the
+    version that introduced it.
+
     Attributes:
         is_plain: Whether values such as dates always lose their types and are read back as strings,
             even if all members could read them with their types.
@@ -108,6 +111,9 @@ class Formats:
     def written_at(self, operating: Version) -> str:
         """Return the format that a node writes while it behaves as the version `operating`.
 
+        That is the newest format that is not newer than `operating`. It is returned as the version
+        that introduced it.
+
         Raises:
             DataError: No registered format is old enough.
         """
@@ -166,7 +172,8 @@ class Formats:
     def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
         """Convert a stored document to the newer format `target`, without writing it.
 
-        If that fails, nothing is raised, and the result has the reason in its field `error`.
+        The result has the encoded value in its field `payload`. If the conversion fails, nothing is
+        raised, and the result has the reason in its field `error`.
         """
         try:
             end = self._index(target)
@@ -210,8 +217,8 @@ class Formats:
     def find_unkept(self, newer: StoredDocument, older: str) -> set[str]:
         """Return the names of the fields of a document that the format `older` cannot preserve.
 
-        Each field of `newer` is given another value, and the document is converted to `older` and
-        back. The field is reported if that value is lost.
+        `newer` is a document in a newer format. Each of its fields is given another value, and the
+        document is converted to `older` and back. The field is reported if that value is lost.
         """
         newest = self._index(newer.format)
         value = self._decode(newer, newest)
@@ -248,7 +255,8 @@ class Formats:
         """Encode a value in the format at index `place` of the list of formats.
 
         A format with its own `encode` or `decode` function is stored without the types of values
-        such as dates, so that these functions get the same plain values as in earlier releases.
+        such as dates, so that these functions get the same plain values as with earlier releases of
+        peerupgrade.
         """
         fmt = self._formats[place]
         is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
@@ -256,7 +264,7 @@ class Formats:
         return types.encode(fmt.encode(value), keeps_types=keeps_types)
 
     def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
-        """Describe how a written value will differ when it is read back, or return "".
+        """Describe how a written value will differ when it is read back; "" if it will not.
 
         Args:
             value: The value as the program gave it.

@@ -34,8 +34,10 @@ async def rehearse(
 ) -> Rehearsal:
     """Try converting up to `sample` documents to the format of `version`, without writing them.
 
-    Return the numbers of successes and failures, with sizes and timings. `parts` has the document
-    counts of each part into which the collection is split across servers; there may be only one.
+    The documents are those of the collection (a named set of shared data) to which `formats`
+    belongs. Return the numbers of successes and failures, with sizes and timings. `parts` has the
+    document counts of each part into which the collection is split across servers; there may be
+    only one.
 
     Raises:
         UnavailableError: The store does not answer.

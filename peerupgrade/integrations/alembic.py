@@ -95,7 +95,7 @@ class Schema:
             revisions that take this argument, such as those made from Alembic's template `multidb`.
 
     Attributes:
-        latency: How long the application's own statements take; see `observe`.
+        latency: How long the application's own SQL statements take, as measured by `observe`.
 
     Raises:
         ConfigError: A revision has a wrong label, an `expand` revision depends on a `contract`
@@ -286,7 +286,10 @@ class Schema:
             return fill(connection, after, rows)
 
     def observe(self, engine: Engine) -> None:
-        """Measure the application's own statements, so that backfills do not slow them down.
+        """Measure the application's own SQL statements, so that backfills do not slow them down.
+
+        A backfill fills new columns or tables in batches. It pauses longer between batches if these
+        statements become slower.
 
         Args:
             engine: The application's engine. For an `AsyncEngine`, pass its `sync_engine`.

@@ -79,8 +79,10 @@ sys.modules[__name__].__class__ = _IterableModule
 def setup(plugin: Plugin | None = None) -> None:
     """Install peerupgrade's handling of revisions in Alembic.
 
-    From release 1.18 on, Alembic calls this function with `plugin` when Alembic is imported. With
-    an older Alembic, `env.py` calls it without an argument. A second call changes nothing.
+    With it, `alembic upgrade` leaves revisions that remove old parts of an existing schema to the
+    cluster, which runs them once no node needs those parts. Alembic 1.18 and newer calls this
+    function with `plugin` when it is imported. With an older Alembic, `env.py` calls it without an
+    argument. A second call changes nothing.
     """
     if plugin is None:
         _wrap_run_migrations()
@@ -129,7 +131,9 @@ def _wrap_run_migrations() -> None:
 def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
     """Adapt the running Alembic command to peerupgrade's revisions, until `stack` is closed.
 
-    Only the patches that the project needs are applied.
+    These are revisions that name a release, and say whether they add to the schema or remove from
+    it. The command is patched to postpone the removals, for example. Only the patches that the
+    project needs are applied.
     """
     scripts, is_ours = None, False
     # Whatever fails here must not stop a project. Alembic reports broken revisions by itself.
@@ -313,9 +317,10 @@ def _protect_own_tables() -> None:
 
 
 def _texts(script: Script) -> tuple[str, str]:
-    """Return a revision's variables `release` and `phase`, or "" for each that is not a string.
+    """Return an Alembic revision's variables `release` and `phase`; "" for any that is not text.
 
-    A revision may use these names for something else, such as a table.
+    They tell peerupgrade when to run the revision. But a revision may use these names for something
+    else, such as a table.
     """
     release, phase = (getattr(script.module, name, "") for name in ("release", "phase"))
     return release if isinstance(release, str) else "", phase if isinstance(phase, str) else ""

@@ -75,7 +75,8 @@ class NodeJobs:
 
         Raises:
             SuspendedError: The node may not serve now.
-            StaleVersionError, UnavailableError: The backlog cannot record the job.
+            StaleVersionError, UnavailableError: The job cannot be recorded in the store as
+                unfinished.
         """
         job_id = options["_job_id"] = options.get("_job_id") or uuid4().hex
         async with self._node.guard() as version:  # until arq has the job: see `Backlog.forget`

@@ -43,7 +43,7 @@ class Backlog:
 
     Args:
         node: A node that has not started.
-        name: The name of the collection in which the jobs are recorded.
+        name: The name of the collection of shared data in which the jobs are recorded.
         ttl_s: Seconds after which a job counts as lost, so that upgrades stop waiting for it. The
             time is counted from when the job is due, or has failed. A job that is still in a queue
             given to `watch` never counts as lost. With 0 there is no limit, and the upgrade waits
@@ -61,8 +61,8 @@ class Backlog:
     def drain_before(self, version: str) -> None:
         """Keep the upgrade to `version` from completing until all older jobs are done.
 
-        The data version, which promises that no older data is left, stays below `version` until
-        then.
+        Those are the jobs whose sender behaved as an earlier version. The data version, which
+        promises that no older data is left, stays below `version` until then.
 
         Call this for each version that has changed the format of jobs, before the node starts.
         """
@@ -71,7 +71,8 @@ class Backlog:
     def watch(self, read_queues: Callable[[], QueuedJobs]) -> None:
         """Make upgrades also wait for older jobs that are still in a queue, however long it takes.
 
-        `read_queues` yields the name of the queue and the headers of each waiting job.
+        Older jobs are those whose sender behaved as an earlier version. `read_queues` yields the
+        name of the queue and the headers of each waiting job.
         """
         self._queues.append(read_queues)
 
@@ -87,12 +88,15 @@ class Backlog:
         return len(keys)
 
     async def add(self, version: str, *, due_in_s: float = 0.0, job: str = "") -> dict[str, str]:
-        """Record a job that is about to be sent, and return headers to send with it.
+        """Record a job that is about to be sent, so that upgrades can wait until it is done.
 
         Args:
             version: The version that the sender behaves as, which `node.guard()` yields.
             due_in_s: Seconds until the job may begin.
             job: The name of the job in its queue, by which a dropped job can be recognised.
+
+        Returns:
+            The headers to send with the job, by which its record is found when it ends.
 
         Raises:
             StaleVersionError: The node has had to stop serving.
@@ -105,6 +109,9 @@ class Backlog:
 
     async def add_schedule(self, task: str, version: str) -> None:
         """Record a repeating schedule, whose jobs will have arguments in the format of `version`.
+
+        `task` is the name of the task that it runs. An upgrade that must wait for the jobs of
+        `version` cannot complete while this schedule exists.
 
         Raises:
             StaleVersionError: The node may not serve now.
@@ -135,6 +142,8 @@ class Backlog:
     async def forget(self, is_waiting: Callable[[str], Awaitable[bool]]) -> None:
         """While an upgrade waits for older jobs, stop tracking those that the queue has dropped.
 
+        Older jobs are those whose sender behaved as an earlier version than the acting one.
+
         Args:
             is_waiting: Tells whether the queue still has a job with the given name.
         """
@@ -148,6 +157,8 @@ class Backlog:
     ) -> None:
         """While an upgrade waits for older jobs, stop tracking repeating jobs that were deleted.
 
+        Older jobs are those whose sender behaved as an earlier version than the acting one.
+
         Args:
             read_schedules: Yields the task and the version of every repeated schedule.
         """
@@ -156,7 +167,11 @@ class Backlog:
                 await self.remove({KEY: key})
 
     async def _awaited(self) -> list[str]:
-        """Return the keys of the unfinished older jobs and schedules that now delay an upgrade."""
+        """Return the keys of the tracked jobs and schedules that now delay an upgrade.
+
+        Those are the ones of versions below the acting version. The list is empty unless all
+        members have switched to that version, and the upgrade of the data is still unfinished.
+        """
         record = self._node.status().record
         if record is None or not record.is_settled or record.data == record.acting:
             return []  # a job that was just recorded may not have been sent yet
@@ -165,7 +180,8 @@ class Backlog:
     async def _drain(self, context: StepContext) -> None:
         """Wait until no job sent by a version older than `context.version` is left.
 
-        This runs as a migration of that version, and reports its progress through `context`.
+        The master runs this after all members have switched to that version. It reports its
+        progress through `context`.
 
         Raises:
             DataError: A repeating schedule would keep sending jobs of an older version.

@@ -114,9 +114,10 @@ class _Middleware(BaseMiddleware):
             return await call_next(msg)
 
     def _is_done(self, msg: StreamMessage[Any], error: Exception | None) -> bool:
-        """Return True if the broker will not deliver the message again after this outcome.
+        """Return True if the broker will not deliver a message again after its handler has ended.
 
-        The broker may deliver a rejected message again, later and through another queue.
+        `error` is what the handler has raised, or None. The broker may deliver a rejected message
+        again, later and through another queue.
         """
         if error is None:  # the consumer may have answered the broker itself
             return msg.committed in (None, AckStatus.ACKED)

@@ -84,8 +84,9 @@ class NodeMiddleware(TaskiqMiddleware):
     def set_broker(self, broker: AsyncBroker) -> None:
         """Attach to a taskiq broker, and make upgrades wait for the older jobs in its queues.
 
-        This needs a backlog, which tracks unfinished jobs. A job that the broker fails to send is
-        removed from the backlog.
+        Older jobs are those whose sender behaved as an earlier version. The waiting needs a
+        backlog, which tracks unfinished jobs. A job that the broker fails to send is removed from
+        the backlog.
 
         Raises:
             ConfigError: taskiq or taskiq-redis has changed something that the middleware uses.

@@ -102,9 +102,18 @@ def is_intact(directory: Path) -> bool:
 class EmbeddedServer:
     """A Redis or Valkey server that runs as a child process; use it with `async with`.
 
-    It can be started again after ``stop`` or ``kill`` and keeps its data, password and address.
-    Start the server from a thread that lives at least as long, because the kernel ends the server
-    when that thread ends.
+    It can be started again after ``stop`` or ``kill`` and keeps its data (if it is `persistent`),
+    password and address. Start the server from a thread that lives at least as long, because the
+    kernel ends the server when that thread ends.
+
+    Args:
+        data_dir: The directory for the server's data, which is locked while the server runs.
+        binary: The server program. By default, one is searched for.
+        tcp: Whether to listen on a loopback port, even if a Unix socket is possible.
+        port: The preferred port, or 0 for none.
+        password: The password for clients. By default, one is generated.
+        persistent: Whether the server saves its writes on disk.
+        extra_config: Further lines of Redis configuration.
     """
 
     def __init__(

@@ -67,7 +67,8 @@ class RedisLink:
     Args:
         store: The store's URL, or an `Access` object through which several links share the URL.
         timeout_s: The limit for connecting, and for each reply.
-        slot_key: The key. In a Redis Cluster, it decides which server is the right one.
+        slot_key: The name of that Redis key. In a Redis Cluster, it decides which server is the
+            right one.
         server: A fixed server of a Redis Cluster to connect to, even if it does not hold the key.
     """
 
@@ -176,6 +177,9 @@ class RedisLink:
 
     async def ask_owner(self, line: Line, address: Address) -> Address:
         """Ask the Redis Cluster server at `address` which server holds this link's key.
+
+        `line` is an open connection to that server. Return the address of the key's server, which
+        may be `address` itself.
 
         Raises:
             ReplyError: The server replied with an error other than a redirection.

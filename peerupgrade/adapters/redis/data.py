@@ -190,11 +190,11 @@ class RedisData:
         return document if await self._clock.now_ms(line) < document.expires_at_ms else None
 
     async def _scan(self, line: Line, request: Scan) -> Scanned:
-        """Read the next page of a collection's documents.
+        """Read the next page of the documents of a collection (a named set of shared data).
 
-        The order in which Redis scans a hash differs from one server process to the next. So the
-        cursor includes the id of the process, and the scan starts over if that id has changed, for
-        example after a failover.
+        Return them with the cursor for the following page. The order in which Redis scans a hash
+        differs from one server process to the next. So the cursor includes the id of the process,
+        and the scan starts over if that id has changed, for example after a failover.
         """
         name = self._keys_of(request.collection)[_DOCUMENTS]
         count, process = self._page_of(request), await self._process_of(line)
@@ -215,7 +215,7 @@ class RedisData:
         return Scanned(following, tuple(documents))
 
     async def _process_of(self, line: Line) -> str:
-        """Return the id of the server process at the end of a connection."""
+        """Return the `run_id` of the connected Redis server, which changes with each restart."""
         if line not in self._processes:
             run_id = _RUN_ID.search((await line.ask(b"INFO", b"server")).decode())
             assert run_id is not None  # scripts need it, too

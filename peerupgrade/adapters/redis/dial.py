@@ -28,8 +28,9 @@ async def dial(
 ) -> L:
     """Connect an unconnected `Line` object to one Redis server, log in and select the database.
 
-    `address` is None if the URL names a Unix socket. `username` is empty if there is only a
-    password, and `password` is empty if the server needs none.
+    Return `line`, which is then an open Redis connection. `address` is None if the URL names a Unix
+    socket. `username` is empty if there is only a password, and `password` is empty if the server
+    needs none.
 
     Raises:
         ReplyError: The server refuses the connection.

@@ -70,7 +70,10 @@ class Keys:
 
     @property
     def epoch(self) -> str:
-        """The key under which a lock server keeps the highest epoch, which numbers the masters."""
+        """The key under which a server of the master's election keeps the highest epoch.
+
+        The epoch is a number that grows with each new master.
+        """
         return self._named("epoch")
 
     @property
@@ -111,11 +114,18 @@ class Keys:
         return self._named("steps")
 
     def records(self, collection: str) -> str:
-        """Return the key of the hash that holds the documents of a collection."""
+        """Return the key of the hash that holds the documents of a collection.
+
+        A collection is a named set of documents that all nodes share.
+        """
         return self._named(f"data:{collection}")
 
     def data(self, collection: str) -> tuple[str, ...]:
-        """Return the Redis keys of a collection, in the order that the Lua scripts expect."""
+        """Return all Redis keys of a collection, in the order that the Lua scripts expect.
+
+        A collection is a named set of records that all nodes share. Besides the key of its records,
+        it has keys for bookkeeping, such as their expiry times.
+        """
         kinds = ("about", "expiry", "parked", "skipped")
         named = (self._named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)
@@ -144,9 +154,10 @@ def slot_of(cluster: str) -> int:
 def partition_names(cluster: str, layout: Layout) -> Sequence[str]:
     """Return the name that each partition of the shared data uses in its Redis keys.
 
-    The data is split into partitions to spread it over several servers. The names are chosen so
-    that the hash slots of the partitions are evenly spaced. So each primary of a Redis Cluster gets
-    its share of them.
+    The data is split into partitions to spread it over several servers. `layout` gives the number
+    of partitions, and identifies this particular split, so that a later one uses other keys. The
+    names are chosen so that the hash slots of the partitions are evenly spaced. So each primary of
+    a Redis Cluster gets its share of them.
     """
     partitions = layout.partitions
     share, names = CLUSTER_SLOTS / partitions, dict[int, str]()

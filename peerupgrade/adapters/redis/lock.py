@@ -69,8 +69,8 @@ class RedisLockServer:
         link: Opens connections to the server.
         cluster: The name of the cluster.
         ttl_s: The duration of the lock, which must be the same on every node.
-        is_store: Whether the server is also the store, which broadcasts the heartbeats of the
-            master and the release of the lock.
+        is_store: Whether the server is also the store, which broadcasts the master's signs of life
+            and the release of the lock.
 
     Attributes:
         failure: Why the last request was not answered; None if it was.
@@ -88,7 +88,7 @@ class RedisLockServer:
         self.failure: Failed | None = None
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Ask the server once to grant, extend or release the master's lock.
+        """Ask the server once to grant, extend or release the lock that makes a node the master.
 
         The reply's `answered` is False if the server did not answer in time.
         """
@@ -181,7 +181,8 @@ def _wait_before_voting_s(facts: ServerFacts, ttl_s: float) -> float:
     """Return the seconds for which a restarted server must not grant the master's lock.
 
     The server may have forgotten a lock that it granted before the restart, which must expire
-    first.
+    first. `ttl_s` is the duration of a lock. The result is 0 if the server has run for long enough,
+    or saves every write on disk at once.
     """
     if facts.appendonly and facts.appendfsync == "always":
         return 0.0

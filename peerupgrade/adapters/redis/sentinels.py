@@ -54,6 +54,8 @@ class Sentinels:
     async def attach(self, line: L, timeout_s: float) -> L:
         """Connect `line`, a new Redis connection, to the primary that the Sentinels name.
 
+        Sentinels are the Redis processes that tell which server is the primary. Return `line`.
+
         Raises:
             UnavailableError: There is no usable primary now.
             ConfigError: The Sentinels do not know the service.

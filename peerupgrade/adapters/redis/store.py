@@ -229,7 +229,8 @@ class RedisStore:
     async def call(self, request: Request) -> Reply:
         """Run a request on the store at most once, and return its reply or `Failed`.
 
-        While a Redis Cluster is moving the keys and refuses the request, this waits and retries.
+        `Failed` says why there was no usable reply. While a Redis Cluster is moving the keys and
+        refuses the request, this waits and retries.
 
         Raises:
             ConfigError: The settings are wrong.
@@ -264,7 +265,9 @@ class RedisStore:
         self.client.post(b"PUBLISH", self._members_channel, broadcast_to_text(message))
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the cluster's history, newest first, with ids.
+        """Return the newest `count` entries of the log of the cluster's changes, newest first.
+
+        Each entry is a dictionary of its fields, including its `id`.
 
         Raises:
             UnavailableError: There was no reply.
