@@ -26,7 +26,12 @@ ActingOrder: TypeAlias = tuple[int, str]  # see `ClusterRecord.acting_order`
 
 
 class OperatingNode(Struct, frozen=True):
-    """A node that is serving at this moment, with the version that it behaves as."""
+    """A snapshot of one serving node, as the checks of the safety rules (invariants) need it.
+
+    `version` is the version that the node behaves as, and `lowest` the oldest one that its
+    installed release can behave as. `start` identifies the process, by the node's token and the
+    number that it got when it joined.
+    """
 
     id: str
     start: tuple[str, int]  # its token and incarnation
@@ -128,8 +133,9 @@ def runs_as_member(
 ) -> str | None:
     """Check that it is safe for a program to run before the store has readmitted its node (S31).
 
-    Its node must still be a member, and the program must support the acting version. Return the
-    violation as text, or None.
+    After a restart, a program may run at once, without waiting for the store. Its node must then
+    still be a member, and the program must support the acting version. Return the violation as
+    text, or None.
 
     Args:
         node_id: The node, which has restarted and has not been admitted again yet.
@@ -163,7 +169,8 @@ def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> s
 def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node can read the oldest format that shared data may have (S6).
 
-    `data` is the version that introduced that format. Return the violation as text, or None.
+    `data` is the version that introduced that format; with None, nothing is checked. Return the
+    violation as text, or None.
     """
     if data is None:
         return None
@@ -261,8 +268,8 @@ def excluded_never_operates(
 ) -> str | None:
     """Check that a node process that was removed from the cluster never serves again (S8).
 
-    `excluded` has the token and the registration number of each such process. Return the violation
-    as text, or None.
+    `excluded` has the identifying token of each such process, and the number that it got when it
+    joined. Return the violation as text, or None.
     """
     for node in operating:
         if node.start in excluded:
@@ -307,7 +314,8 @@ def epoch_given_once(
     """Check that no two masters get the same epoch, the number that orders the masters (S4).
 
     `given` maps each earlier pair of cluster id (`generation`) and epoch to the random token that
-    identifies the master that got it. Return the violation as text, or None.
+    identifies the master that got it. `token` identifies the master that gets `epoch` now. Return
+    the violation as text, or None.
     """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
@@ -504,6 +512,7 @@ def hooks_have_run(
 def drained_before_install(node_id: str, member: Member | None, *, operates: bool) -> str | None:
     """Check that nothing is installed on a node while it is in service (S18).
 
+    Call this when an installation begins. `operates` says whether the node is still serving.
     `member` is the node as the store knows it, or None if the store may have lost writes. Return
     the violation as text, or None.
     """
@@ -741,7 +750,7 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
 
 
 def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) -> str | None:
-    """Check that an operator's script may not take too many nodes down at once (S37).
+    """Check that the store does not let an operator's script take too many nodes down (S37).
 
     `taken` is the member that the script has just been permitted to take down. If its program
     works, fewer than `budget` other members may be out of service or unhealthy, for whatever

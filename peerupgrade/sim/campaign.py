@@ -27,7 +27,8 @@ class Campaign:
         fired: How often each fault happened.
         sprung: How often a node was made to fail at each crash point, which is the moment just
             before or after an action such as a write to disk.
-        exercised: For each invariant, the number of situations in which it could have broken.
+        exercised: For each invariant (a safety rule that must always hold), the number of
+            situations in which it could have broken.
     """
 
     seeds: int = 0
@@ -74,7 +75,7 @@ class Campaign:
 def run_seeds(
     seeds: range, nodes: int, processes: int, check: Callable[[], None] = lambda: None
 ) -> Iterator[SeedResult]:
-    """Simulate each seed in a pool of processes, and yield the results in order.
+    """Run one simulation per random seed in a pool of processes; yield the results in order.
 
     Each simulation starts with `nodes` nodes. `check` is called regularly, and an exception from it
     ends all processes.

@@ -94,7 +94,9 @@ class Orchestrator:
     def _take_down(self, machine: Machine) -> None:
         """Stop a node and upgrade it, if the script still has permission to take it down.
 
-        The store is asked again at the last moment, because the member may have restarted.
+        The store is asked again at the last moment, because the member may have restarted. Without
+        the permission, the script starts over. If the node may not be upgraded now, the script
+        gives the permission back.
         """
         world = self.world
         if not self._is_given(machine):

@@ -41,7 +41,8 @@ class SimStore:
         full: Whether the server is out of memory, and refuses writes.
         refuses_writes_from_s: When it starts to refuse writes because its replica is gone, as with
             `min-replicas-to-write` (R21).
-        process, identity: The number and the name of the server process.
+        process, identity: The number and the name of the server process. Both change with a restart
+            or a failover, by which nodes notice that writes may be lost.
     """
 
     with_replica: bool
@@ -119,7 +120,11 @@ class SimStore:
         self.up = True
 
     def rename(self) -> None:
-        """Change the server's Redis replication id, as a promotion does; no data is lost."""
+        """Give the server a new identity without losing data, as when a replica is promoted.
+
+        The identity stands for Redis's replication id. Nodes take its change as a sign that writes
+        may have been lost.
+        """
         self._new_process()
 
     def lose(self) -> None:

@@ -38,9 +38,10 @@ def current_blockers(world: World) -> list[Blocker]:
 
 
 def help_out(world: World) -> None:
-    """Act as a careful operator: fix blockers, start stopped nodes, and upgrade the others.
+    """Do once what a careful operator would do to get the simulated upgrade finished.
 
-    Nodes are upgraded one release at a time.
+    That is to fix each reason why the upgrade waits, to start stopped nodes, and to upgrade the
+    others by one release.
     """
     record = world.store.state.record
     if record is not None and record.hold is not None:

@@ -58,7 +58,8 @@ class Happening:
     """An event planned for a simulation: a node's start or upgrade, or a fault.
 
     `subject` names the machine concerned. It is "" if the machine is chosen at random when the
-    event happens.
+    event happens. `number` identifies the event, so that a rerun can leave it out. `seed`
+    determines a fault's random choices.
     """
 
     number: int
@@ -182,7 +183,10 @@ class Director:
     happened: list[Happening] = field(default_factory=list)
 
     def play(self) -> None:
-        """Run the simulation with its planned events, until the period of faults ends."""
+        """Run the simulation through its first phase, in which the planned events happen.
+
+        That phase has a fixed length in virtual time, `FAULTS_S`.
+        """
         agenda = self.world.agenda
         for happening in self.plan:
             agenda.at(happening.at_s, partial(self._happen, happening))

@@ -25,12 +25,14 @@ class SeedResult:
     """The result of the simulation for one random seed.
 
     Attributes:
-        problem: The invariant that was broken, or why the cluster did not converge; otherwise "".
+        problem: The invariant that was broken, or why the upgrade did not finish after the faults
+            had ended; otherwise "".
         fired: How often each fault happened.
         sprung: How often a node was made to fail at each crash point, which is the moment just
             before or after an action such as a write to disk.
         exercised: How often each invariant could have broken.
-        digest: A hash of the final state and the trace, which shows whether two runs were the same.
+        digest: A hash of the final state and the log of events, which shows whether two runs were
+            the same.
     """
 
     seed: int
@@ -209,7 +211,11 @@ def _has_converged(world: World) -> bool:
 
 
 def _is_gossip_consistent(world: World) -> bool:
-    """True if all running nodes agree, by gossip, on which nodes exist and on their states."""
+    """True if all running nodes agree, by gossip, on which nodes exist and on their states.
+
+    Gossip is the packets that nodes send to each other directly. Every simulated machine must be
+    among the nodes that they list.
+    """
     rosters = [
         machine.node.gossip.roster
         for machine in world.machines.values()

@@ -14,7 +14,8 @@ def shortest_failure(
 ) -> list[_Event]:
     """Return a short sublist of `events` that still fails, by removing ever smaller chunks.
 
-    This is a simple form of delta debugging. `fails` is called at most `replays` times.
+    This is a simple form of delta debugging. `fails` replays a list of events, and returns whether
+    the failure still occurs. It is called at most `replays` times.
     """
     size = max(1, len(events) // 2)
     while replays:

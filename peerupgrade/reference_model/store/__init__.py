@@ -75,10 +75,11 @@ def execute(
         state: The state of the store, which is changed in place.
         request: The request to carry out.
         now_ms: The time on the store's clock.
-        identity: Identifies the server process and its replication history.
+        identity: The id of the server process. It changes with a restart or a failover, by which
+            the store notices that it may have lost writes.
 
     Returns:
-        The reply and the broadcasts, in order.
+        The reply, and the messages to broadcast to the nodes, in the order of sending.
     """
     tx = Transaction(state, now_ms, identity)
     reply = _RULES[type(request)](tx, request)
@@ -86,7 +87,11 @@ def execute(
 
 
 def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
-    """Return the store's whole state. Expired documents are purged first, to correct the counts."""
+    """Return a snapshot of the store's whole state.
+
+    Expired documents of shared data are deleted first, up to a limit, to correct the document
+    counts in the snapshot.
+    """
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))

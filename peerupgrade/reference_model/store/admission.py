@@ -35,8 +35,9 @@ _SEEDS = 6  # some may be unreachable
 def seeds(tx: Transaction, request: FindSeeds) -> Reply:
     """Return the gossip addresses of a few other members, for a node that has just joined.
 
-    If the store's contents were copied from another cluster, the addresses of that cluster's nodes
-    are left out.
+    The node sends its first packets to these addresses, to learn directly which nodes are reachable
+    (gossip). If the store's contents were copied from another cluster, the addresses of that
+    cluster's nodes are left out.
     """
     since_ms = tx.state.unverified_since_ms
     members = [member for member in tx.state.members.values() if member.gossips_here(since_ms)]
@@ -46,7 +47,11 @@ def seeds(tx: Transaction, request: FindSeeds) -> Reply:
 
 
 def init(tx: Transaction, request: Init) -> Reply:
-    """Create the cluster's initial state in the store, unless the store already has one."""
+    """Create the cluster's initial state in the store, unless the store already has one.
+
+    A cluster that has no acting version yet is created again if the store's server process has
+    changed. The reply has the cluster's state in either case.
+    """
     state, record = tx.state, tx.state.record
     # A cluster that has not formed yet has nothing to lose, so it starts over on a new server.
     unformed = record is not None and record.acting is None and record.identity != tx.identity
@@ -169,7 +174,11 @@ def _admitted_member(
 
 
 def report(tx: Transaction, request: Report) -> Reply:
-    """Store what a member reports about itself, such as its versions, and renew its lease."""
+    """Store what a member reports about itself, such as its versions, and renew its lease.
+
+    A lease is the time for which the membership lasts without another report. The reply is `Done`,
+    or says why the report was not stored, for example that the node is no longer a member.
+    """
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -216,9 +225,10 @@ def _reported_membership(known: Member, request: Report) -> MembershipState:
 
 
 def _is_unchanged(member: Member, known: Member) -> bool:
-    """True if a member's new report only renews its lease, and says nothing else that is new.
+    """True if a member's report has changed nothing but the time when its membership expires.
 
-    The report's sequence number is ignored.
+    `known` is the stored member before the report, and `member` is the same member after it. The
+    report's sequence number is ignored.
     """
     if not same_text(member.installed, known.installed):
         return False
@@ -226,7 +236,11 @@ def _is_unchanged(member: Member, known: Member) -> bool:
 
 
 def leave(tx: Transaction, request: Leave) -> Reply:
-    """Remove a member at its own request."""
+    """Remove a member at its own request.
+
+    If the request has a `linger_ms`, the member stops serving but stays registered for that long,
+    so that the acting version cannot rise before its successor has joined.
+    """
     record = tx.state.record
     if record is None or request.generation != record.generation:
         return Unverified(tx.view)
@@ -250,7 +264,11 @@ def leave(tx: Transaction, request: Leave) -> Reply:
 
 
 def exclude(tx: Transaction, request: Exclude) -> Reply:
-    """Remove a member by force, so that the cluster no longer waits for it."""
+    """Remove a member by force, so that the cluster no longer waits for it.
+
+    Unless the request confirms that the member's process has stopped, it is refused until the
+    membership has expired (its lease has ended).
+    """
     state, record = tx.state, tx.state.record
     if record is None:
         return Unverified(tx.view)
@@ -298,8 +316,9 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
 def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
     """Return why a member that may still run cannot be removed by force, or "" if it can.
 
-    The result is the name of the violated rule. Removal is safe only once the member's lease has
-    ended.
+    The result is the name of the violated rule. Removal is safe only once the member's lease, the
+    time until which it may serve without contacting the store, has ended. For a member without a
+    lease, it is never safe.
     """
     if known.lease_ms == 0:
         return Rule.MAY_BE_ALIVE

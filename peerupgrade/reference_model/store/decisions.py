@@ -58,7 +58,11 @@ def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
 def write_command(
     tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
 ) -> Reply:
-    """Store an operator's command, unless the cluster's state has changed since it was checked."""
+    """Store an operator's command, such as the start of an upgrade, in the cluster's state.
+
+    The sender has validated the command against a copy of that state. If the state has changed
+    since, nothing is stored, and the reply is `Conflict`.
+    """
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)

@@ -70,7 +70,7 @@ def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
 
 
 def is_expired(tx: Transaction, document: StoredDocument) -> bool:
-    """True if the document has expired."""
+    """True if a document of shared data has an expiry time that the store's clock has reached."""
     return 0 < document.expires_at_ms <= tx.now_ms
 
 
@@ -91,7 +91,12 @@ def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) 
 
 
 def write(tx: Transaction, request: Write) -> Reply:
-    """Write or delete documents of one collection, all or none."""
+    """Write or delete documents of one collection, all or none.
+
+    A collection is a named set of shared data. The reply is `Written`, or says why nothing was
+    written: for example, the sender's acting version is outdated, or a document has changed since
+    the sender read it.
+    """
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
@@ -142,7 +147,10 @@ def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) 
 
 
 def fetch(tx: Transaction, request: Fetch) -> Fetched:
-    """Read documents by key."""
+    """Read documents of one collection of shared data by their keys.
+
+    The reply has one entry for each key, which is None if the document is missing or has expired.
+    """
     collection = tx.state.collections.get(request.collection, CollectionState())
     documents = [collection.documents.get(key) for key in request.keys]
     expired = tuple(
@@ -153,7 +161,11 @@ def fetch(tx: Transaction, request: Fetch) -> Fetched:
 
 
 def scan(tx: Transaction, request: Scan) -> Scanned:
-    """Read the next documents of a collection from a cursor."""
+    """Read the next page of documents from a named set of shared data (a collection).
+
+    The request's cursor says where the page begins. The reply also has the cursor of the following
+    page, which is "0" at the end.
+    """
     collection = tx.state.collections.get(request.collection, CollectionState())
     cursor, page = read_page(collection, request.cursor, request.count)
     return Scanned(

@@ -20,7 +20,8 @@ from peerupgrade.reference_model.store.state import Transaction
 def save_hook(tx: Transaction, request: SaveHook) -> Reply:
     """Save the progress of a hook, which is a function that the master runs once per upgrade.
 
-    The save is refused if that master was replaced, or if the hook is not due.
+    The save is refused if that master was replaced, if this hook is not supposed to run at this
+    point of the upgrade, or if the hook has already succeeded.
     """
     state, record = tx.state, tx.state.record
     if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s

@@ -24,6 +24,9 @@ def execute_lock(
 ) -> tuple[LockReply, list[Broadcast]]:
     """Acquire, extend or release the master's lock on one in-memory server.
 
+    The node that holds this lock becomes the master. Return the reply, and what to broadcast: the
+    master's heartbeat after an extension, or a notice that the lock was released.
+
     Args:
         lock: The state of the lock, which is changed in place.
         request: The request to carry out.

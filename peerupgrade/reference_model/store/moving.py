@@ -34,7 +34,8 @@ def import_documents(tx: Transaction, request: Import) -> Reply:
 def remove(tx: Transaction, request: Remove) -> Removed:
     """Delete documents from the partition that held them, after they were copied to another.
 
-    A partition is one of the parts into which the shared data is split across servers.
+    A partition is one of the parts into which the shared data is split across servers. The reply
+    says how many documents of the collection are left here.
     """
     collection = tx.state.collections.get(request.collection, CollectionState())
     for key in request.keys:

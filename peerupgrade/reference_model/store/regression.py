@@ -18,8 +18,9 @@ from peerupgrade.reference_model.store.state import Transaction
 def attach(tx: Transaction, request: Attach) -> Reply:
     """Use the cluster state that a node has saved to repair a store that may have lost writes.
 
-    The node is registered again. The store's contents are not trusted until the other members have
-    had time to send their saved states, too.
+    If there is no sign of a loss, nothing changes. Otherwise the node is registered again, and the
+    store's contents are not trusted until the other members have had time to send their saved
+    states, too.
     """
     state, record, persisted = tx.state, tx.state.record, request.persisted_record
     known = state.members.get(request.member.id)

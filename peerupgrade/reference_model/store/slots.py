@@ -19,7 +19,11 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
-    """Grant permission to take members out of service, unless too many would then be out."""
+    """Grant permission to take members out of service, unless too many would then be out.
+
+    This permission is called a slot. The request names the members, and how many may be down at
+    once. It is also refused if someone else has the slot of one of these members.
+    """
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted
@@ -49,7 +53,11 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
 
 
 def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
-    """End a permission to take members out of service, once those members are up again."""
+    """End a permission to take members out of service, once those members are up again.
+
+    This permission is called a slot. The request may instead say that the members were never taken
+    down, or that they have left the cluster.
+    """
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted

@@ -45,12 +45,15 @@ class LockState:
 
 
 class Checkpoint(Struct, frozen=True):
-    """Progress of the conversion of one collection.
+    """How far the documents of one collection of shared data are converted to a new format.
+
+    A node converts them in batches. It makes passes over the whole collection until no convertible
+    document is left in an older format.
 
     Attributes:
         raised_revision: Identifies the upgrade that the conversion belongs to, by the number of the
             state change in which the acting version rose.
-        identity: The store's server process, because `cursor` is valid only there.
+        identity: The id of the store's server process, because `cursor` is valid only there.
         cursor: Where the next batch begins.
         older: Whether the current pass has found a document in an older format.
         converter, incarnation: The name of the node that converts the documents, and the number
@@ -72,7 +75,8 @@ class Checkpoint(Struct, frozen=True):
 class Pass(Struct, frozen=True):
     """The progress of the master's scan of a collection for documents in older formats.
 
-    The scan starts over if the acting version changes, or if the store's server process is
+    With this scan, the master verifies that the conversion of shared data to a new format is
+    complete. It starts over if the acting version changes, or if the store's server process is
     replaced.
     """
 
@@ -88,7 +92,11 @@ DELETED = StoredDocument("-", 0, b"", expires_at_ms=1)
 
 @dataclass(slots=True)
 class CollectionState:
-    """One collection in the in-memory store: its documents, counters and conversion progress."""
+    """A named set of shared data in the in-memory store, with the progress of its conversion.
+
+    `counts` has the number of documents in each format. `parked` lists the documents whose
+    conversion to a new format has failed, and `skipped` those that an operator has set aside.
+    """
 
     documents: dict[str, StoredDocument] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)  # format -> number of documents
@@ -99,7 +107,7 @@ class CollectionState:
     audit: Pass | None = None
 
     def copy(self) -> CollectionState:
-        """Return an independent copy."""
+        """Return a copy of this collection of shared data that changes independently."""
         return CollectionState(
             dict(self.documents),
             dict(self.counts),
@@ -120,15 +128,16 @@ class CollectionState:
             del self.counts[format_]
 
     def store(self, key: str, document: StoredDocument) -> None:
-        """Write a document in place of any earlier one, and update the counters of formats."""
+        """Write a document in place of any earlier one, and update the document count by format."""
         self.drop(key)
         self.documents[key] = document
         self.count(document.format, 1)
 
     def drop(self, key: str) -> StoredDocument | None:
-        """Delete and return a document, and update the format counts and the failed conversions.
+        """Delete a document and return it, or return None if there is none with this key.
 
-        Return None if there is no document with this key.
+        The document is also subtracted from the count of its format, and removed from the list of
+        failed conversions.
         """
         self.parked.pop(key, None)
         document = self.documents.pop(key, None)
@@ -167,9 +176,13 @@ class KnownWriter(Struct, frozen=True):
 class StoreState:
     """Everything that the in-memory store holds about one cluster.
 
+    That includes the cluster's versions and master (`record`), its members, its history, the
+    master's lock and the shared data.
+
     Attributes:
-        writers: The members that may write. It is set only if this store holds one part of the
-            split shared data. Such a store has no `members` of its own to check writes against.
+        writers: The members that may write shared data. That data can be split across several
+            stores, and this attribute is set only in a store that holds one such part. Such a store
+            has no `members` of its own to check writes against.
     """
 
     record: ClusterRecord | None = None
@@ -203,7 +216,7 @@ class StoreState:
         return member.incarnation if member is not None else 0
 
     def copy(self) -> StoreState:
-        """Return an independent copy."""
+        """Return a copy of the store's contents that changes independently, as for a replica."""
         return dataclasses.replace(
             self,
             members=dict(self.members),
@@ -259,7 +272,8 @@ class Transaction:
     def is_fenced(self, epoch: int, token: str) -> bool:
         """True if the caller is no longer master, because a newer one has begun (R1).
 
-        The master's number (its epoch) and its random token work as a fencing token.
+        The caller identifies itself by `epoch`, a number that grows with each new master, and by
+        the random `token` of its election. The store refuses the decisions of such a former master.
         """
         record = self.state.record
         if self.state.writers is not None:  # a partition does not know the tokens of masters
@@ -323,8 +337,8 @@ class Transaction:
     def has_freed_name(self, known: Member) -> bool:
         """True if the lease of a member has ended, so that another node may take its name (R51).
 
-        A member that has been taken down for its upgrade keeps its name, because the rollout still
-        needs it.
+        A lease is a membership that expires unless the node renews it. A member that has been taken
+        down for its upgrade keeps its name, because the rollout still needs it.
         """
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 

@@ -46,6 +46,9 @@ _DECIDED_WITHIN_MS = 1000
 class Checker:
     """Watches every event of a simulation, and raises an error when an invariant breaks.
 
+    An invariant is a safety rule, such as that no node serves with a release older than the acting
+    version.
+
     Attributes:
         raises: How often the acting version has risen.
         epochs: The token that identifies each elected master, by the id of the cluster and the
@@ -408,8 +411,8 @@ class Checker:
     def _check_reported(self, world: Kernel, store: SimStore) -> None:
         """Check that the store knows the installed version of each running member (S22).
 
-        A member is checked only once it has had enough answers from the store to have reported that
-        version.
+        After a node has started or its release has changed, it needs a few requests to report that
+        version. It is checked only once the store has answered that many.
         """
         record = store.state.record
         for machine in world.machines.values():
@@ -478,7 +481,8 @@ class Checker:
 def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool:
     """True if another machine with the same node name has taken this one's membership.
 
-    The other machine may have been removed from the simulation since.
+    The other machine may have been removed from the simulation since. `member` is the store's entry
+    under that name; if there is none, the result is False.
     """
     others = (other for other in world.machines.values() if other is not machine)
     copies = {other.disk.token for other in others if other.name == machine.name}

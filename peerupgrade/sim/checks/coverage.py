@@ -144,7 +144,7 @@ class Coverage:
         self.exercised[_NAMES[invariant]] += 1
 
     def note_refusal(self, request: Request, reply: Reply) -> None:
-        """If the store refused a request that would have broken an invariant, count that risk."""
+        """Count an invariant as put to the test if the store refused a request that violates it."""
         if isinstance(request, Admit) and isinstance(reply, Refused):
             record = reply.view.record
             if record is not None and record.data is not None and request.lowest > record.data:

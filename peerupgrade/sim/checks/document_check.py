@@ -41,8 +41,9 @@ class DocumentCheck:
         disputed: Whether nodes may disagree on which servers hold the data, because a member has
             restored an older assignment after the store lost writes. Reads are not checked
             meanwhile.
-        foreign: The formats that a forgotten cluster has left in the partitions, and that the
-            restored cluster has not reached. Its nodes need not be able to read them.
+        foreign: Formats that nodes need not be able to read. They arise if the store is wiped, a
+            new cluster writes documents, and members then restore the earlier cluster with its
+            older acting version.
     """
 
     newest: dict[str, int] = field(default_factory=dict)
@@ -56,7 +57,8 @@ class DocumentCheck:
         """Take note of a request about shared data, remembering the values of a successful write.
 
         Return the id of the invariant that the request has put to the test, or None. That is "S9"
-        for a write that was refused as outdated, and "S11" for converted documents.
+        (no document is left in an old format) for a write that was refused as outdated, and "S11"
+        (each document is converted once) for a batch of converted documents.
         """
         match request, reply:
             case Write(changes=changes), Written():
@@ -85,7 +87,8 @@ class DocumentCheck:
     def read(self, reading: Reading) -> str | None:
         """Check that a read returns the newest write, or one made during the read (S28).
 
-        This is called when the read begins and when it ends. It returns the violation, or None.
+        Call this twice with the same `reading`. At the start of the read, it notes the writes so
+        far and returns None. At the end, it returns the violation as text, or None.
         """
         written = self.written.setdefault(reading.key, [None])
         if reading.began is None:

@@ -71,9 +71,9 @@ class HoldCheck:
     def store_verified(self, world: Kernel) -> None:
         """Forget an order not to raise the acting version (a hold) if it is lost beyond recovery.
 
-        That is so if the store has lost the hold, and no node could bring it back from its disk.
-        The store does not listen to nodes that were refused or excluded, nor to those whose release
-        of peerupgrade does not speak the cluster's protocol. Call this once the members have
+        That is so if the store has lost the hold, and no node could bring it back from its disk. A
+        node cannot do that if it is unreachable, was refused or excluded, or has a release of
+        peerupgrade that does not speak the cluster's protocol. Call this once the members have
         finished checking a store that may have lost writes.
         """
         verified = world.store.state.record

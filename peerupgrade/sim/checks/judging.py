@@ -41,10 +41,11 @@ def check_moment(
 
     Args:
         record: The state of the cluster, or None while the store may have lost writes.
-        everyone: All nodes that operate.
+        everyone: All nodes that operate, which means that they are serving.
         reachable: The operating nodes that the store knows or can reach.
         reported: The operating nodes whose installed version the store can know.
-        excluded: The token and registration number of every process that was excluded.
+        excluded: Every node process that was removed from the cluster by force, as its identifying
+            token and the number that it got when it joined.
     """
     require(
         invariants.acting_not_above_installed(record, reported),

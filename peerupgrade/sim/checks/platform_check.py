@@ -29,7 +29,11 @@ _ROUNDING_S = 0.1  # a master estimates the clock of the store
 
 @dataclass(slots=True)
 class PlatformCheck:
-    """Checks simulations in which a container platform runs and replaces the nodes.
+    """Checks the safety rules for simulated nodes that run in short-lived containers.
+
+    The cluster closes to an old release only after that release has been gone for the configured
+    time. A gate that has opened stays open, unless the acting version is lowered. A node that is
+    configured only to follow the acting version never raises it.
 
     Attributes:
         operated: The last version that each node has behaved as.

@@ -133,7 +133,12 @@ class RolloutCheck:
             require(invariants.rejected_release_is_gone(machine.name, work, untried[1], acting))
 
     def _started_by_hand(self, world: Kernel, machine: Machine, progress: TurnProgress) -> None:
-        """Count a start as the node's restart, if that was due or the node was excluded before."""
+        """Note whether a node's start counts as the restart that a rollout has ordered for it.
+
+        A rollout can run a task, such as a restart, on one node after the other. `progress` is how
+        far this node had got with that before it started. The start counts if the node had reached
+        the step `restart`, or if the task is a restart and the node is no longer a member.
+        """
         self._task_ran(machine, progress)
         if progress.task == RolloutKind.RESTART and machine.name not in world.store.state.members:
             self.ran_task[machine.name] = progress.turn

@@ -50,6 +50,8 @@ from peerupgrade.reference_model.store import LockState, StoreState
 class Domain(IntEnum):
     """How the explorer compares a field when it decides whether two cluster states are the same.
 
+    The explorer tries every order of events in a small cluster, and skips states that it has seen.
+
     A field is ignored (`IGNORED`), or compared by its value (`VALUE`). Every other member stands
     for a kind of counter, time or id. Such values are renumbered first, so that only their order or
     equality among values of the same kind counts.

@@ -177,7 +177,8 @@ def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
 def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
     """True if a node still awaits the reply to the request with the number `call`.
 
-    The node stops waiting once the same part of it (`requester`) has sent a newer request.
+    `requester` is the component of the node that sent the request: its membership, its election
+    logic or its master role. The node stops waiting once that component has sent a newer request.
     """
     assert node is not None
     match requester:
@@ -265,7 +266,8 @@ def _snapshots(host: Host) -> list[Snapshot]:
 class Remarks:
     """What the checker of invariants remembers of the past, as values to hash with a state.
 
-    Two states count as equal for the explorer only if these values are equal as well.
+    An example is the last version that each node has behaved as. The search through all orders of
+    events treats two cluster states as the same only if these values are equal as well.
     """
 
     of_hosts: Mapping[str, tuple[str | int, ...]]
@@ -277,7 +279,8 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
     """Return a 16-byte hash that is equal for cluster states that behave alike from now on.
 
     Args:
-        cluster: A cluster without leases, and with one lock server.
+        cluster: A cluster whose memberships do not expire (no leases), and whose master is elected
+            on the store alone.
         remarks: What the checker of invariants remembers of the past, which is hashed as well.
         lagging: True while the store's lagging replica may still take over.
     """
@@ -338,8 +341,10 @@ def _own_part(
 def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
     """Erase a node's former identity tokens from the state to be hashed, except those in `tokens`.
 
-    `tokens` are those that the store or its replica still knows. The others have no effect on what
-    happens next, so they must not make two equivalent states look different.
+    A token is a random value that identifies a node. `part` is the state of one machine as a flat
+    list, and is changed in place. `tokens` are those that the store or its replica still knows. The
+    others have no effect on what happens next, so they must not make two equivalent states look
+    different.
     """
     places = [at for at, domain in enumerate(part.domains) if domain is Domain.EARLIER_TOKEN]
     for start in range(0, len(places), EARLIER_TOKENS):
@@ -423,6 +428,7 @@ def _acknowledged(
 ) -> list[int]:
     """Return which members have acknowledged, in `messages`, that the acting version will rise.
 
+    Before a rise, the master announces it, and waits for this acknowledgement from the members.
     Each member is given as the index of its name in `order`. The list is empty unless `record`
     shows a rise in progress.
     """

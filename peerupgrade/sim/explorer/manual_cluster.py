@@ -55,10 +55,10 @@ class ClusterConfig:
     Attributes:
         immediate: The names of the events that run at once, instead of being tried in every order.
             A name can be that of an event on a machine ("saved"), of a request to the store
-            ("Admit"), or of a decision by the master ("upgrade began"). "read" stands for all
-            requests that change nothing. With "newest", a node that has missed broadcasts gets only
-            those that are not obsolete. The write of a new acting version to disk is never
-            immediate.
+            ("Admit"), or of a decision by the master ("upgrade began"). Two names are special.
+            "read" stands for all requests that change nothing. "newest" is not an event, but makes
+            a node that has missed broadcasts get only those that are not obsolete. The write of a
+            new acting version to disk is never immediate.
     """
 
     hosts: int = 3
@@ -86,7 +86,8 @@ class Journal:
 
     Attributes:
         served: The requests that the store has executed.
-        operated: The nodes that began to operate at a version, or stopped, and why.
+        operated: Each time that a node began to serve at a version or stopped serving, as the
+            node's name with that change and its reason.
     """
 
     served: list[ServedRequest] = field(default_factory=list)
@@ -150,7 +151,7 @@ class ManualCluster:
         return bool(lock.token) and self.store_now_ms < lock.until_ms
 
     def operating(self) -> list[OperatingNode]:
-        """Return every node that operates now, paused ones included."""
+        """Return the identity and versions of every node that is serving, even if paused."""
         return [
             operating_node(host.node.membership, host.shown)
             for host in self.hosts.values()
@@ -177,7 +178,11 @@ class ManualCluster:
     # --- events -----------------------------------------------------------------------------------
 
     def do(self, event: Move) -> None:
-        """Make one of the `possible` events happen, followed by those configured as immediate."""
+        """Make one of the events from `possible()` happen.
+
+        Then run any pending events whose order is not explored, which `ClusterConfig.immediate`
+        names.
+        """
         self._do(event)
         self._do_immediate()
 
@@ -356,7 +361,7 @@ class ManualCluster:
             host.asked = ()
 
     def feed(self, name: str, event: inputs.Input) -> None:
-        """Give a node one input, for example an operator's command."""
+        """Pass an event, such as an order to stop, to the named node, and let it react."""
         self._feed(self._own(name), event)
         self._do_immediate()
 

@@ -16,9 +16,10 @@ SOON_S = 0.3  # a timer this near may fire although the clock stands still
 
 
 class Move(NamedTuple):
-    """An event that the explorer can choose next, such as a delivery, a timer or a fault.
+    """An event that can happen next in a cluster, such as a delivery, a timer or a fault.
 
-    `which` is an index if several messages of the same kind are waiting.
+    The explorer tries every order of such events. `host` names the machine concerned. If several
+    messages of the same kind are waiting there, `which` is the index of the one that is meant.
     """
 
     kind: str
@@ -29,7 +30,11 @@ class Move(NamedTuple):
 
 @dataclass(slots=True)
 class Draws:
-    """A predictable stand-in for a random generator: shortest waits, and unique numbers."""
+    """A predictable stand-in for a node's random generator, so that a search is repeatable.
+
+    Asked for a random delay, it returns the shortest one. Asked for random bits, it returns a
+    unique number made from `host`, the number of the machine, and a counter.
+    """
 
     host: int
     count: int = 0
@@ -65,14 +70,16 @@ class Host:
             store has answered a later request.
         called: The number of the node's newest request to the store about its membership.
         asked, replies: The requests on their way to the store, and the answers on their way back.
-        locking: The requests on their way to lock servers.
+        locking: The pending requests for the lock that elects the master.
         saving: The state that is being written to disk.
-        switching: The number of the attempt to switch the version, while its callbacks run.
-        draining: The number of the attempt to switch the version, while operations under the old
-            version finish.
+        switching: While the program's callbacks for a new version run, the number of the node's
+            attempt to switch to that version; otherwise None.
+        draining: The same number while the node waits for operations that use the old version to
+            finish; otherwise None.
         shown: A version whose behaviour was turned on provisionally, before the acting version
             rose, and that unfinished operations may still use.
-        record_messages, member_messages: The broadcasts on their way, by their channel.
+        record_messages, member_messages: The store's broadcasts on their way to this machine: those
+            about the cluster's state, and those about members.
         flat: This machine's state as a list of values for hashing, cached until it changes.
     """
 

@@ -33,7 +33,8 @@ class Observer:
             downgrades before that.
         members: The nodes that were admitted, and have neither left nor been excluded.
         forgotten: The members whose registration the store has lost.
-        excluded: The token and registration number of every process that was excluded.
+        excluded: Every node process that was removed from the cluster by force, as its identifying
+            token and the number that it got when it joined.
         held: Whether an operator's order that the acting version must not rise is in force.
         lost: Whether the store has lost writes.
         converted: The highest version to which all shared data was ever declared converted.
@@ -54,7 +55,10 @@ class Observer:
 
     @classmethod
     def of(cls, cluster: ManualCluster) -> Observer:
-        """Create the checker's record of the past for a cluster that has had no faults yet."""
+        """Create the history that the invariant checks start from, for a cluster without faults.
+
+        It is filled from the cluster's present state: its members, their versions, and its master.
+        """
         record = cluster.store.state.record
         assert record is not None
         return cls(

@@ -71,13 +71,16 @@ WORLDS = {
 class Result:
     """The outcome of exploring every order of events in one small cluster.
 
+    In a sample of the states that it reaches, the search also stops all faults, and checks whether
+    the upgrade then completes.
+
     Attributes:
         reached: How often each kind of fault, and of decision by the master, happened.
         recovered: The number of sampled states from which the upgrade completed once faults
             stopped.
         named: How often each reason kept the upgrade from completing in the other sampled states.
         problem: The violation of an invariant, or "" if there was none.
-        path: The moves that lead to the violation.
+        path: The events that lead to the violation.
     """
 
     config: Config
@@ -271,7 +274,7 @@ def _count(result: Result, move: Move, journal: Journal) -> None:
 
 
 def _check_recovery(world: SmallWorld, result: Result) -> str:
-    """Check that the upgrade completes from this state once the faults stop, or says why not.
+    """Check that once the faults stop, the upgrade completes or the cluster can say why not.
 
     If the upgrade completes, or `peerupgrade why` would name a reason why it is stuck, count that
     outcome in `result` and return "". Otherwise return the text of the violation.

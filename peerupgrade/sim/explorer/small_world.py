@@ -60,7 +60,8 @@ STRIKES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "
 class Grain(StrEnum):
     """How many actions of a node the explorer combines into one event.
 
-    The coarser the grain, the fewer orders of events there are to try.
+    The explorer tries every order of events in a small cluster. With a coarser grain, a request to
+    the store and its answer count as one event, for example, so there are fewer orders to try.
     """
 
     FINE = "fine"
@@ -265,7 +266,8 @@ class SmallWorld:
     def _version(self, text: str) -> tuple[Version, Version]:
         """Return a release's parsed version, and the lowest version that the release supports.
 
-        In the explored cluster, each release supports the release just before it.
+        A release supports a version if it can still behave as that version. In the explored
+        cluster, each release supports the release just before it.
         """
         index = self.config.versions.index(text)
         return parse_version(text), parse_version(self.config.versions[max(0, index - 1)])
@@ -381,7 +383,11 @@ class SmallWorld:
 
 
 def formed(config: Config) -> SmallWorld:
-    """Return the explorer's initial state: a cluster that operates at its first version."""
+    """Return the state from which the search through all orders of events begins.
+
+    That is a cluster whose nodes all serve at the first version, unless `config` asks for a start
+    later in the upgrade.
+    """
     cluster_config = ClusterConfig(
         hosts=config.nodes,
         with_replica=config.with_replica,

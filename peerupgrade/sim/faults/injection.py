@@ -15,7 +15,11 @@ _Options = ParamSpec("_Options")
 
 @dataclass(slots=True)
 class Injection:
-    """What a simulated fault needs in order to happen: the cluster, and a random generator."""
+    """The toolkit of one simulated fault: the cluster, a random generator, and helper methods.
+
+    Each fault is a function that gets this object. With it, the function picks a machine to strike,
+    and schedules the end of the fault.
+    """
 
     world: World
     rng: Random

@@ -88,6 +88,7 @@ def reconnect(fault: Injection, machine: Machine) -> None:
 def part(fault: Injection) -> bool:
     """Keep two halves of the cluster from exchanging gossip packets; both still reach the store.
 
+    Gossip is what nodes send to each other directly, to find out which of them are reachable.
     Return False if the nodes do not gossip.
     """
     network, places = fault.world.network, sorted(fault.world.machines)
@@ -101,7 +102,8 @@ def part(fault: Injection) -> bool:
 def disturb_gossip(fault: Injection, flag: str) -> bool:
     """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while.
 
-    Return False if no node is running, or the nodes do not gossip.
+    `flag` is one of these two words. Gossip packets are those that nodes send to each other
+    directly. Return False if no node is running, or the nodes do not gossip.
     """
     return fault.world.config.gossip_s > 0 and fault.strike(
         lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)

@@ -62,8 +62,9 @@ def flap(fault: Injection) -> bool:
 
 
 def pause(fault: Injection) -> bool:
-    """Pause a random node, for a time that may be shorter or longer than any lock or lease.
+    """Pause a random node's process for a random time, as with SIGSTOP.
 
+    The pause may be short, or so long that the master's lock or the node's membership expires.
     Return False if no node is running.
     """
     return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))

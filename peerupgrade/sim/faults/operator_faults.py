@@ -135,7 +135,11 @@ def _replace(fault: Injection, machine: Machine, version: int) -> None:
 
 @on_a_machine
 def replace_agent(fault: Injection, machine: Machine) -> None:
-    """Install the next release of peerupgrade on a node, or sometimes the one before."""
+    """Replace peerupgrade itself on a random node by its next release, and restart the node.
+
+    Sometimes the previous release is installed instead. The simulation models this as a change of
+    the newest protocol version that the node speaks.
+    """
     change = -1 if fault.rng.random() < _BACK else 1
     machine.level = min(max(LOWEST_LEVEL, machine.level + change), HIGHEST_LEVEL + _NEWER_LEVELS)
     fault.restart(machine, 0.05, 1.0)
@@ -254,11 +258,11 @@ def _install_older(fault: Injection, machine: Machine) -> None:
 
 
 def lower_acting_version(fault: Injection) -> bool:
-    """Ask for a downgrade, retrying if it is refused, and later let the acting version rise.
+    """Ask the cluster to lower its acting version, and later let that version rise again.
 
-    At random, the simulated operator also has the older release installed on the nodes, or skips
-    the command's own check, so that the master must refuse an unsafe downgrade. Return False if the
-    store has no cluster yet.
+    A refused request is retried. At random, the simulated operator also has the older release
+    installed on the nodes. Sometimes the operator skips the command's own safety check, so that the
+    master must refuse an unsafe downgrade. Return False if the store has no cluster yet.
     """
     _ask_for_downgrade(fault, _ASKS)
     return fault.world.store.state.record is not None
@@ -324,7 +328,8 @@ def orchestrate(fault: Injection) -> bool:
 def roll_out(fault: Injection) -> bool:
     """Start a rollout with random options; return False if none was started.
 
-    It is an upgrade, a restart of all nodes, or a return to the release of the acting version.
+    In a rollout, the cluster works through its nodes one after the other. Here it upgrades them,
+    restarts them, or puts the release of the acting version back on them.
     """
     world, record = fault.world, fault.world.store.state.record
     newer = [
@@ -394,8 +399,8 @@ def _windows(fault: Injection) -> tuple[str, ...]:
 def roll_out_bad(fault: Injection) -> bool:
     """Start a rollout of a bad version, whose health probes fail wherever it is installed.
 
-    Return False if the cluster has neither health probes nor checks that could notice the bad
-    version, or if no rollout was started.
+    Return False if the cluster has neither health probes nor measurements after an upgrade that
+    could notice the bad version, or if no rollout was started.
     """
     world = fault.world
     if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
@@ -576,8 +581,8 @@ def exclude_stopped(fault: Injection) -> bool:
 def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
     """Ask to remove a random running node from the cluster, without confirming that it stopped.
 
-    The store must refuse unless the node's lease has ended (R7). Return False if no running member
-    is found, or the store is down.
+    The store must refuse unless the node's membership has expired because its lease was not renewed
+    (R7). Return False if no running member is found, or the store is down.
     """
     return _exclude(fault, machine, confirm_stopped=False)
 

@@ -60,7 +60,10 @@ class SimApplication:
         self.world.if_alive_after(machine, wait_s, partial(self._operate, machine))
 
     def _operate(self, machine: Machine) -> None:
-        """Begin a read or write of shared data if the node operates, and schedule the next one."""
+        """Begin a simulated read or write of shared data, and schedule the program's next one.
+
+        Nothing is read or written while the node is paused or does not serve.
+        """
         assert machine.node is not None
         self.begin(machine)
         membership = machine.node.membership

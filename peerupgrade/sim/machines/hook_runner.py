@@ -38,7 +38,8 @@ _UNIT_S = (0.0, 0.3)
 def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
     """Return the versions for which a simulated release has run-once functions (hooks).
 
-    The keys are the phases `before` and `migration`. No version is newer than the release itself.
+    The key `before` is for hooks that run before the acting version rises, and `migration` for
+    those that run afterwards. No version is newer than the release itself.
     """
     every = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
     return {

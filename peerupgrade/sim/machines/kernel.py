@@ -44,7 +44,8 @@ class WorldConfig:
         migrations: The versions for which programs have a function that runs once after the acting
             version has risen.
         supervision: The health rules for programs that agents run, or None if they run none.
-        gossip_s: The seconds from one gossip probe to the next, or 0 for no gossip.
+        gossip_s: The seconds between the packets with which a node checks that other nodes are
+            reachable (gossip), or 0 for no gossip.
         writes: Whether programs write shared data. The cluster can downgrade only if they do not.
         prepares: The nodes whose upgrade begins with a prepare step, such as a download.
         checks: The measurements that judge a node after its upgrade. Their value is 1 for a bad
@@ -203,7 +204,10 @@ class Kernel(ABC):
             machine.life += 1
 
     def restart(self, machine: Machine, version: int | None = None) -> None:
-        """Kill a machine's node and start it again, with release number `version` if given."""
+        """Kill a machine's node and start it again, optionally with another release.
+
+        `version` is the index of that release in the simulation's list of releases.
+        """
         self.kill(machine)
         machine.version = machine.version if version is None else version
         self.start(machine)
@@ -265,7 +269,10 @@ class Kernel(ABC):
         machine.drift_since_s, machine.drift = self.agenda.now_s, drift
 
     def has_lease_lapsed(self, machine: Machine) -> bool:
-        """True if the node's lease has ended by the machine's own clock."""
+        """True if the node's lease has ended by the machine's own clock.
+
+        A lease is a membership that expires unless the node renews it.
+        """
         if not self.config.lease_s or machine.node is None:
             return False
         return self.clock_s(machine) >= machine.node.membership.lease.deadline_s
@@ -275,7 +282,7 @@ class Kernel(ABC):
         return machine.node is None or machine.paused(self.agenda.now_s) or machine.link.cut
 
     def operating(self) -> list[OperatingNode]:
-        """Return every node that operates now, paused ones included."""
+        """Return the identity and versions of every node that is serving, even if paused."""
         return [
             operating_node(machine.node.membership, machine.operations.provisional)
             for machine in self.machines.values()
@@ -294,7 +301,11 @@ class Kernel(ABC):
         machine.answers_due = _REPORT_ANSWERS
 
     def feed(self, machine: Machine, event: inputs.Input) -> None:
-        """Pass an input to a machine's node, and carry out the actions that it asks for."""
+        """Pass an event to a machine's node, and carry out the actions that the node asks for.
+
+        The event may be a reply of the store or a timer, for example. A paused node gets it when it
+        resumes, and a node that is down never does.
+        """
         node, life = machine.node, machine.life
         if node is None:
             return
@@ -320,7 +331,7 @@ class Kernel(ABC):
             machine.older_unreported = machine.older_unreported and machine.answers_due > 0
 
     def feed_later(self, machine: Machine, delay_s: float, event: inputs.Input) -> None:
-        """Pass an input to a machine's node after a delay, unless that node has died by then."""
+        """Pass an event, such as a reply, to a machine's node after a delay, if it still runs."""
         self.if_alive_after(machine, delay_s, partial(self.feed, machine, event))
 
     def feed_result(self, machine: Machine, effect: effects.Effect, result: inputs.Input) -> None:
@@ -339,7 +350,11 @@ class Kernel(ABC):
     def feed_result_later(
         self, machine: Machine, delay_s: float, effect: effects.Effect, result: inputs.Input
     ) -> None:
-        """Tell a node the result of an action that it asked for, after a delay."""
+        """Tell a node the result of an action that it asked for, after a delay.
+
+        `effect` is that action, such as a write to disk. Nothing happens if the node has died by
+        then.
+        """
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
     def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:

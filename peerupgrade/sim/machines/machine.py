@@ -139,8 +139,9 @@ class Machine:
         program: The number of the program's process that the agent runs, or 0 if there is none.
         placing: The copy of the cluster's state that tells the node which servers hold shared data.
         saved_until_s: When the last write to disk ends; writes keep their order.
-        timers: The token of each timer that is set.
-        removed_copies: The tokens of removed machines that had the same node name.
+        timers: For each timer that the node has set, a number by which a replaced timer is
+            recognised.
+        removed_copies: The identifying tokens of removed machines that had the same node name.
         backlog: The actions that wait until a paused process resumes.
     """
 
@@ -200,10 +201,10 @@ class Machine:
 
 
 def operating_node(membership: Membership, draining: Version | None) -> OperatingNode:
-    """Summarize an operating node's identity and versions for the checks of the invariants.
+    """Summarise a serving node's identity and versions for the checks of the invariants.
 
-    `draining` is a version whose trial has ended, but whose behaviour some running requests still
-    use, or None.
+    A version's behaviour can be turned on as a trial, before the acting version rises. `draining`
+    is such a version that running requests still use, perhaps after its trial has ended, or None.
     """
     config, record = membership.config, membership.record
     assert membership.operating is not None

@@ -132,7 +132,10 @@ class Network:
         self.world.agenda.after(STORE_TIMEOUT_S, partial(answer, Failed("timed out")))
 
     def call_lock(self, machine: Machine, call: CallLock) -> None:
-        """Send a node's request to a lock server."""
+        """Send a node's request about the master's lock to one of the servers that vote on it.
+
+        The node gets the server's reply or, if that does not arrive in time, a refusal.
+        """
         link = machine.link
         store = self._store_of(machine) if call.server == 0 else None
         server: SimStore | SimLockServer = store or self.world.locks[call.server - 1]

@@ -57,7 +57,7 @@ class TakenDown:
 
 @dataclass(frozen=True, slots=True)
 class StepBegins:
-    """A step of a node upgrade begins."""
+    """A simulation event: a machine begins a step of its upgrade, such as drain or install."""
 
     machine: Machine
     order: TurnStepOrder
@@ -79,7 +79,8 @@ class Reading:
     """A simulated program's read of a shared document, observed at its start and at its end.
 
     Attributes:
-        found: The number of the write that the document contains, or None if there is no document.
+        found: The unique number of the simulated write whose value was read, or None if there is no
+            document.
         began: Two counts from the start of the read: how often the store had lost writes, and how
             many values the key had had. They determine which values the read may return.
     """
@@ -91,7 +92,7 @@ class Reading:
 
 @dataclass(frozen=True, slots=True)
 class WritesLost:
-    """The store has lost acknowledged writes."""
+    """A simulation event: the store has lost acknowledged writes, for example in a failover."""
 
 
 @dataclass(frozen=True, slots=True)
