@@ -193,7 +193,10 @@ def _debugging() -> bool:
 
 
 def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
-    """Convert an argument to its type, refusing 4.5 for an integer, which cyclopts would round."""
+    """Convert the words of a command-line argument to the type `kind`, and return the value.
+
+    A value such as 4.5 is refused for an integer, because the parser, cyclopts, would round it.
+    """
     from cyclopts import convert
 
     from peerupgrade.reading.texts import variable

@@ -48,10 +48,11 @@ class Exploration(Struct, frozen=True):
     stops all faults, and checks whether the upgrade completes.
 
     Attributes:
-        states, transitions, depth: The size of the search.
+        states, transitions, depth: The numbers of distinct cluster states and of events tried, and
+            how many events deep the search went.
         seconds: The duration of the search.
-        reached: How often each expected situation was reached.
-        never_reached: The expected situations that were not reached.
+        reached: How often each kind of fault, and of decision by the master, happened.
+        never_reached: The kinds that the search should have met, but did not.
         recovered: The number of sampled states from which the upgrade completed.
         operator_needed: The number of sampled states that need an operator instead, by reason.
         problem: The invariant that was broken, or "" if none was.

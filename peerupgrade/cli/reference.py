@@ -36,12 +36,18 @@ _ERROR = re.compile(r"When: (.*?)\s+State after: (.*?)\s+What to do: (.*)", re.D
 
 
 def with_tables(text: str) -> str:
-    """Return the text of a guide page with its generated tables brought up to date."""
+    """Return the text of a guide page with its generated tables brought up to date.
+
+    Each such table lies between the comments `<!-- table: NAME -->` and `<!-- end -->`.
+    """
     return _TABLE.sub(lambda match: f"{match[1]}\n{TABLES[match[2]]()}\n\n{match[3]}", text)
 
 
 def write(package: Path) -> None:
-    """Regenerate the reference tables in all pages of the guide, in place."""
+    """Regenerate the reference tables in all pages of the guide, in place.
+
+    `package` is the directory of the package `peerupgrade`, which contains the guide.
+    """
     for path in (package / "guide").glob("*.md"):
         path.write_text(with_tables(path.read_text("utf-8")), "utf-8")
 
@@ -180,7 +186,7 @@ def _fields(schema: Mapping[str, Any], required: Iterable[str] = ()) -> str:
 
 
 def _type(schema: Mapping[str, Any]) -> str:
-    """Describe a JSON schema in a few words."""
+    """Describe the type that a JSON schema allows, such as "array of string", in Markdown."""
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
         target = document()["components"]["schemas"][name]

@@ -36,7 +36,10 @@ async def plan(version: _Version, /, *, target: Target = DEFAULT) -> int:
 
 
 def verdict_text(plan: DowngradePlan) -> str:
-    """Return "go", or "no-go" with the number of obstacles, for the plan of a downgrade."""
+    """Return "go", or "no-go" with the number of obstacles, for the plan of a downgrade.
+
+    A downgrade lowers the acting version, and its plan lists the obstacles that forbid that.
+    """
     return "go" if plan.ok else f"no-go: {len(plan.obstacles)} below"
 
 

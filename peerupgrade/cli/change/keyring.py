@@ -77,8 +77,8 @@ def add(
 ) -> None:
     """Add a key, read from standard input, and print its id.
 
-    The key decrypts packets of other nodes. To encrypt with it, run `keyring use`. The
-    first key of a new file encrypts immediately.
+    The key decrypts the packets that other nodes send directly (gossip). To encrypt with it, run
+    `keyring use`. The first key of a new file encrypts immediately.
 
     Examples:
         peerupgrade keyring add --keyring gossip.keys < new.key
@@ -98,6 +98,8 @@ def add(
 @command("keyring use", prints="cli.outputs:ChangedKeys")
 def use(key: _Name, /, *, place: KeyringOptions) -> None:
     """Encrypt packets with another key, once every node has it.
+
+    This concerns the packets that nodes send to each other directly (gossip).
 
     Examples:
         peerupgrade keyring use 1a2b3c4d --keyring gossip.keys

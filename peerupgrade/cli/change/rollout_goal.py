@@ -23,6 +23,8 @@ _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by thems
 class Goal:
     """What a command with `--wait` waits for: that one rollout completes, or is rolled back.
 
+    A rollout is an upgrade that the cluster runs by itself, node by node.
+
     Attributes:
         rollout_id: The id of the rollout, or "" if the cluster has never had one.
         rolls_back: Whether the nodes should get their previous version back.
@@ -52,7 +54,11 @@ def goal_of(upgrade: Upgrade) -> Goal:
 
 
 def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
-    """Return the outcome of waiting for a rollout to end, or None if the wait must continue."""
+    """Return the outcome of waiting for a rollout to end, or None if the wait must continue.
+
+    `goal` says which node-by-node upgrade (rollout) is awaited, and `upgrade` is a node's latest
+    report on it. A paused rollout counts as a failure.
+    """
     if upgrade.live is False:
         return None
     rollout = upgrade.rollout
@@ -85,8 +91,8 @@ def _why_missed(goal: Goal, ended: EndedRollout) -> str:
 def _why_unconfirmed(upgrade: Upgrade) -> Verdict | None:
     """Return a failure if a rollout has ended, but nodes cannot switch to its version.
 
-    Only an urgent problem that has lasted for a while counts. Without one, return None, so that
-    `--wait` keeps waiting.
+    That is assumed only if a problem needs an operator, and has already lasted for a while.
+    Otherwise return None, so that `--wait` keeps waiting.
     """
     before_ms = (upgrade.now_ms or 0) - _RECOVERS_WITHIN_MS
     for blocker in upgrade.blockers:

@@ -48,6 +48,8 @@ async def show(*, target: Target = DEFAULT) -> None:
 async def pause(*, reason: Reason = NO_REASON, by: By = None, target: Target = DEFAULT) -> None:
     """Pause data conversion; nothing else is affected.
 
+    Data conversion rewrites shared data in the new format after the acting version has risen.
+
     Examples:
         peerupgrade data pause --reason "peak hour"
     """
@@ -59,6 +61,8 @@ async def pause(*, reason: Reason = NO_REASON, by: By = None, target: Target = D
 @command("data resume", responds="resume_data")
 async def resume(*, by: By = None, target: Target = DEFAULT) -> None:
     """Resume data conversion.
+
+    This continues to rewrite shared data in the new format after `peerupgrade data pause`.
 
     Examples:
         peerupgrade data resume

@@ -104,7 +104,10 @@ _ALL_NODES = NodeScope()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class RolloutScope(NodeScope):
-    """The options that choose a rollout's nodes, and the lowest version its release supports."""
+    """The options that choose which nodes to upgrade, plus `--lowest-supported`.
+
+    That option gives the oldest version that the new release can run beside.
+    """
 
     lowest_supported: Annotated[
         str | None,
@@ -174,8 +177,9 @@ class Control(Target):
         This lets a pipeline repeat a command such as `upgrade start --wait`, although the cluster
         refuses to start the same rollout twice. `rule` is the id of the reason for the refusal.
 
-        `version`, `left_out` (the nodes to skip) and `prepare_only` describe the rollout that the
-        command asked for. They are compared with the existing rollout.
+        `version`, `left_out` (the nodes to skip) and `prepare_only` (only get the release ready,
+        without installing it) describe the rollout that the command asked for. They are compared
+        with the existing rollout.
 
         Returns:
             The exit code, or None if the refusal stands.
@@ -476,7 +480,8 @@ async def _wait_for(
 ) -> int:
     """Print a rollout's progress until it has succeeded or failed; return the exit code.
 
-    `goal` says which rollout to follow, and whether a rollback counts as success.
+    `upgrade` is a node's latest report on the rollout. `goal` says which rollout to follow, and
+    whether a rollback counts as success.
     """
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
     try:
@@ -519,8 +524,8 @@ async def _goal_of_repeated(
     command asked for another rollout, or was refused for another reason. `rule` is the id of the
     reason for the refusal.
 
-    `version`, `left_out` (the nodes to skip) and `prepare_only` describe what the command asked
-    for.
+    `version`, `left_out` (the nodes to skip) and `prepare_only` (only get the release ready,
+    without installing it) describe what the command asked for.
     """
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
         return None

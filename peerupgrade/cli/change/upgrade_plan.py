@@ -292,7 +292,10 @@ def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
 
 
 def _sizes(rehearsal: CollectionRehearsal) -> str:
-    """Describe the average size of a record, before and after the conversion."""
+    """Return the average bytes per record before and after a trial conversion, as "90 -> 120".
+
+    The result is "-" if no record was converted, or the sizes are unknown.
+    """
     if not rehearsal.converted or rehearsal.before_bytes is None or rehearsal.after_bytes is None:
         return "-"
     before, after = (

@@ -67,7 +67,9 @@ def _show(response: Timeline) -> None:
 def _cells(response: Timeline, node: TimelineNode, width: int) -> list[tuple[str, str]]:
     """Return a node's row of the timeline as `width` pairs of a letter and a style.
 
-    Every step gets at least one cell, however short it was.
+    Each pair is one terminal cell, and stands for an equal share of the rollout's duration. Its
+    letter shows what the node was doing then. Every step gets at least one cell, however short it
+    was.
     """
     scale = width / max(response.duration_s or 0.0, 0.001)
     cells = [(" ", "")] * width

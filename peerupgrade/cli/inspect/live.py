@@ -56,11 +56,11 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
 async def watch(*, target: Target = DEFAULT) -> NoReturn:
     """Follow the events of the cluster until interrupted.
 
-    Each line is a sentence, as in the node's log. With -o json, it is one object, which
-    also has the name of the event. If the node goes away, the command reconnects; each
-    connection starts with the current state. Gossip adds the events "node joined",
-    "node suspected", "node recovered", "node failed", "node left", "node restarted" and
-    "node installed" (its installed version changed).
+    Each line is a sentence, as in the node's log. With -o json, it is one object, which also has
+    the name of the event. If the node goes away, the command reconnects; each connection starts
+    with the current state. The packets that nodes send to each other directly (gossip) add the
+    events "node joined", "node suspected", "node recovered", "node failed", "node left", "node
+    restarted" and "node installed" (its installed version changed).
 
     Examples:
         peerupgrade watch

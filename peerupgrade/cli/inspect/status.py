@@ -42,6 +42,8 @@ async def status(
 ) -> int:
     """Show the cluster on one screen.
 
+    It shows the cluster's versions, the progress of an upgrade, and whether an operator is needed.
+
     Examples:
         peerupgrade status
         peerupgrade status --cluster blue -o json
@@ -79,8 +81,9 @@ async def top(*, target: Target = DEFAULT) -> int:
 async def why(*, target: Target = DEFAULT) -> int:
     """Explain why the upgrade has not finished: every blocker and its remedy.
 
-    The first line says whether an operator is needed, as in `peerupgrade status`.
-    Exit code: 0 if there are no blockers, 5 otherwise.
+    A blocker is anything that the upgrade waits for, such as a node with the old release. The first
+    line says whether an operator is needed, as in `peerupgrade status`. Exit code: 0 if there are
+    no blockers, 5 otherwise.
 
     Examples:
         peerupgrade why
@@ -115,7 +118,8 @@ async def history(
 ) -> None:
     """List the committed changes, newest first, with author and reasons.
 
-    A legend below the table explains the kinds of change that it shows.
+    These are the changes to the cluster's state, such as a rise of the acting version. A legend
+    below the table explains the kinds of change that it shows.
 
     Examples:
         peerupgrade history --count 5

@@ -56,7 +56,7 @@ class Answers:
 
 
 async def show_live_screen(target: Target) -> int:
-    """Show the screen of `peerupgrade top`, and refresh it until interrupted.
+    """Show and refresh the screen of `peerupgrade top` until interrupted, then return 0.
 
     Raises:
         PeerUpgradeError: The first request to a node fails.
@@ -90,7 +90,11 @@ async def _ask(target: Target) -> Answers:
 
 
 class TopScreen:
-    """The screen of `peerupgrade top`. `problem` is the error of the last failed refresh."""
+    """The screen of `peerupgrade top`, which shows a cluster's members and its upgrade.
+
+    It is drawn from `answers`, the latest responses of a node. `problem` is the error of the latest
+    refresh, or "" if that has succeeded.
+    """
 
     def __init__(self, answers: Answers) -> None:
         self.answers = answers

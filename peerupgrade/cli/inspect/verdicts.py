@@ -65,7 +65,8 @@ def _outcome(admission: Admission) -> str:
 async def doctor(*, target: Target = DEFAULT) -> int:
     """Check what a node depends on: store, lock servers, clocks and versions.
 
-    Exit code: 5 if there are errors, 0 if there are only warnings.
+    Lock servers are the servers on which the master is elected. Exit code: 5 if there are errors, 0
+    if there are only warnings.
 
     Examples:
         peerupgrade doctor --node n2

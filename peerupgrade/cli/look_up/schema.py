@@ -31,6 +31,8 @@ def schema(
 def schema_of(words: str) -> dict[str, object]:
     """Return the JSON schema of the output of a command.
 
+    `words` is the name of the command, such as "upgrade status".
+
     Raises:
         NotFoundError: There is no such command, or it prints no JSON.
     """

@@ -47,7 +47,11 @@ _NO_CHANGES: Any = Changes()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class ChosenStrategy:
-    """A rollout's strategy as given on the command line: a file, and options that override it."""
+    """A rollout's strategy as given on the command line: a file, and options that override it.
+
+    A strategy is the set of options for a node-by-node upgrade, such as how many nodes may be down
+    at once.
+    """
 
     strategy: Annotated[
         Path | None,
@@ -85,7 +89,10 @@ class ChangedStrategy(ChosenStrategy):
 
 
 def warn_of_zones(*times: str) -> None:
-    """Print a hint for each period or time window whose time zone the user may not have meant."""
+    """Print a hint for each period or time window whose time zone the user may not have meant.
+
+    An example of such a zone is `EST`, which has no summer time.
+    """
     for hint in dict.fromkeys(map(zone_hint, times)):
         if hint:
             print_message(hint)

@@ -127,9 +127,10 @@ def connect(target: AskedNode) -> Client:
 
 
 def choose(target: AskedNode) -> ChosenNode:
-    """Choose the node that a command asks, and return a client with that node's token.
+    """Choose the node that a command asks; return a client for it, and its cluster's name.
 
-    The token cannot be given as an option, because every user of the machine could see it there.
+    The client has the token for that node's HTTP API, if one is known. The token cannot be given as
+    an option, because every user of the machine could see it there.
 
     Raises:
         UnavailableError: No node of this user runs on this machine.

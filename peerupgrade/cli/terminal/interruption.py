@@ -41,7 +41,9 @@ def interruptions() -> Iterator[Callable[[], None]]:
 
 
 def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine, and cancel it at the first signal only, so that its cleanup can finish.
+    """Run a coroutine and return its result, but cancel it if a signal to stop arrives.
+
+    Further signals are ignored, so that its cleanup can finish.
 
     Raises:
         KeyboardInterrupt: A signal has cancelled the coroutine.

@@ -112,8 +112,8 @@ def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
 class Delays:
     """Tracks why a rollout is waiting, so that `--wait` prints only the reasons that last.
 
-    Urgent reasons always count. Others, such as a period without upgrades, count only while no node
-    is being upgraded.
+    Urgent reasons, which need an operator, always count. Others, such as a period without upgrades,
+    count only while no node is being upgraded.
     """
 
     def __init__(self) -> None:
@@ -146,7 +146,10 @@ class Delays:
 
 
 def has_step(member: RolloutMember) -> bool:
-    """True if a node is being upgraded, or has begun the prepare step that comes before."""
+    """True if a node is being upgraded, or has begun to get the new release ready.
+
+    The latter is the step `prepare`, such as a download, which runs before the node is taken down.
+    """
     return member.state == "in_progress" or (member.state == "waiting" and member.step is not None)
 
 

@@ -134,7 +134,7 @@ def print_item(head: str, lines: Iterable[str]) -> None:
 
 
 def print_staleness(response: Freshness) -> None:
-    """Warn if the data is old, because the store did not answer."""
+    """Warn if a node has answered from old data, because it could not reach the store."""
     if response.live is False:
         print_message(f"as of {moment(response.as_of)}, not live: {response.note}")
 
