@@ -92,7 +92,10 @@ def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> C
 
 
 def convert_state(fields: Fields) -> dict[str, Any]:
-    """Convert the state that a node of peerupgrade 0.1.0 has saved on its disk."""
+    """Convert the state that a node of peerupgrade 0.1.0 has saved on its disk.
+
+    Return the same fields with the names and the forms that today's release uses.
+    """
     converted = _with_progress(_renamed(fields, _STATE))
     return converted | ({"record": _record(converted["record"])} if converted.get("record") else {})
 
@@ -160,7 +163,10 @@ def _version(text: Any) -> dict[str, str]:
 
 
 def _rollout(fields: Fields) -> dict[str, Any]:
-    """Convert the JSON of a rollout, a downgrade or one node's upgrade from the format of 0.1.0."""
+    """Convert the stored JSON of a node-by-node upgrade from the format of 0.1.0 to today's.
+
+    The same function converts the JSON of a downgrade, and that of one node's upgrade.
+    """
     converted = _renamed(fields, _IN_JSON)
     converted["version"] = _version(fields["version"])
     return converted | (

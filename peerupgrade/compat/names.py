@@ -15,7 +15,7 @@ _STEP_METHODS = {"is_done": "look"}
 
 
 def deprecation(old: str, new: str) -> str:
-    """Return the warning for the use of an old name."""
+    """Return the text of the warning that the name `old` is deprecated in favour of `new`."""
     return f"{old} is deprecated: use {new}"
 
 

@@ -55,7 +55,10 @@ def _called(old: str, new: str) -> Any:
 
 
 def _awaited(old: str, new: str) -> Any:
-    """Make a deprecated asynchronous method that warns, and then awaits its replacement."""
+    """Make a deprecated asynchronous method that warns, and then awaits its replacement.
+
+    `old` and `new` are the names of the two methods.
+    """
 
     async def call(self: object, *args: Any, **given: Any) -> Any:
         warn(f"Node.{old}", new)

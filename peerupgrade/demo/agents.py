@@ -49,7 +49,7 @@ class DemoNode:
     Attributes:
         agent: The process of the agent.
         member: The agent's entry in the cluster's list of members, as it was last read.
-        is_ready: Whether the service accepted requests in the latest probe.
+        is_ready: Whether the service said that it accepts requests when the demo last polled it.
         is_killed: Whether the agent was killed on purpose.
         requests: The number of requests that the node has received.
     """
@@ -219,7 +219,11 @@ class DemoCluster:
             await asyncio.sleep(_POLL_S)
 
     async def watch(self) -> None:
-        """Keep the state of the nodes up to date, until cancelled."""
+        """Poll the demo's services and its cluster, until cancelled.
+
+        This keeps up to date which services are ready, each node's member entry, the master, and
+        the reasons why the upgrade waits.
+        """
         while True:
             await asyncio.gather(*map(self._probe, self.nodes))
             try:

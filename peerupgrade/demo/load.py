@@ -19,8 +19,9 @@ _FAILURES_SHOWN = 3
 class LoadGenerator:
     """The demo's client, which writes and reads notes and counts every failed request.
 
-    Requests are never repeated. Each worker has its own notes, so the last acknowledged value of a
-    note is always known.
+    A note is a short text that the demo's web service stores. Requests are never repeated. Several
+    tasks send them concurrently, each for its own notes, so the last acknowledged value of a note
+    is always known.
 
     Attributes:
         notes: The last acknowledged value of each note.

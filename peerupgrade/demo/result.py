@@ -23,7 +23,7 @@ class Requests(Struct, frozen=True):
 
 
 class Records(Struct, frozen=True):
-    """The counts of notes in the demo's JSON report.
+    """The counts of notes, the texts that the demo's service stores, in the demo's JSON report.
 
     `count` notes were written, of which `kept` have their last value on every node. Of those,
     `in_new_format` were converted to the format of the new release. `counted_by_format` is the
@@ -75,6 +75,8 @@ class DemoReport(Struct, frozen=True):
 class DemoResult:
     """The measurements of one run of the demo, and the problems that its checks have found.
 
+    During the demo's upgrade, a client writes short texts, called notes, through all nodes.
+
     Attributes:
         kept: The number of notes that have their last acknowledged value on every node.
         new_format: How many of those are stored in the new format.
@@ -99,7 +101,11 @@ class DemoResult:
     problems: list[str] = field(default_factory=list)
 
     async def examine(self, cluster: DemoCluster, load: LoadGenerator) -> None:
-        """After the upgrade, read all notes and the cluster's history, and note any problems."""
+        """After the demo's upgrade, check that it went right, and list any failures in `problems`.
+
+        Every note that the client wrote must have kept its value and be in the new format. Every
+        node must behave as the new version, and the history must show the expected decisions.
+        """
         self.kept, self.new_format = await load.verify()
         state = await cluster.client().cluster()
         for collection in state.collections or ():

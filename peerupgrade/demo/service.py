@@ -44,7 +44,8 @@ def member_names(node: str) -> tuple[str, str]:
 class Notes:
     """The HTTP handlers of the demo's service, which keeps notes as shared data.
 
-    `release` is the module of the running release, with `register`, `write` and `read`.
+    A note is a short text. `release` is the module of the running release, whose functions
+    `register`, `write` and `read` define the format in which notes are stored.
     """
 
     def __init__(self, node: Node, release: Any) -> None:
@@ -90,7 +91,7 @@ class Notes:
 
 
 async def _serve(node: Node, app: web.Application, port: int) -> None:
-    """Serve until SIGTERM, or until the node fails."""
+    """Run the node, and serve the demo's web application until SIGTERM or the node's end."""
     stopped = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
     runner = web.AppRunner(app, access_log=None)

@@ -26,9 +26,10 @@ _PATIENCE_S = 30.0  # a node that has just been restarted can block a cluster fo
 
 
 class Order(Struct, frozen=True):
-    """The upgrade that every cluster of a fleet is asked to run.
+    """The upgrade that each cluster of a fleet (a list of clusters) is asked to run in turn.
 
-    `strategy` has the rollout options that `Client.start_upgrade` takes.
+    `by` names the operator. `strategy` has the options that `Client.start_upgrade` takes, such as
+    how many nodes may be down at once.
     """
 
     version: str
@@ -39,6 +40,8 @@ class Order(Struct, frozen=True):
 
 async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
     """Upgrade the clusters of a fleet one after the other, reporting their progress.
+
+    `report` is called with the name of a cluster and a text on what is new there.
 
     Raises:
         RefusedError: A cluster refuses the upgrade, or needs an operator.
@@ -59,7 +62,8 @@ async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
 async def _needs_version(cluster: FleetCluster, version: str) -> bool:
     """Ask a cluster whether any of its nodes still needs to be upgraded to a version.
 
-    Only the cluster can compare versions by its scheme, in which v2.0 may equal 2.0.
+    The cluster is asked because only it knows its rules for comparing versions, by which v2.0 may
+    equal 2.0.
     """
     plan = await cluster.ask(lambda client: client.plan_upgrade(version=version, sample=1))
     return bool(plan.order)
@@ -132,7 +136,7 @@ class _Watch:
         self._blocked_since_s: float | None = None
 
     async def poll(self, cluster: FleetCluster) -> ClusterState:
-        """Return the state of a cluster.
+        """Ask a cluster for its state, report why it is waiting or busy, and return that state.
 
         Raises:
             RefusedError: The cluster is paused, or has been blocked for too long.

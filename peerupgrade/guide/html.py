@@ -83,7 +83,11 @@ def make_document(title: str, body: str, directory: str, *, menu: str = "") -> s
 
 
 def _menu(topic: str, tokens: list[Token], directory: str) -> str:
-    """Return the guide's HTML menu: all pages by group, and the current page's sections."""
+    """Return the guide's HTML menu: all pages by group, and the current page's sections.
+
+    `topic` is the name of the current page, and `tokens` its parsed Markdown. `directory` is the
+    URL prefix of the guide's pages.
+    """
     sections = "".join(
         f'<li><a href="#{opening.attrs["id"]}">{escape(content.content.replace("`", ""))}</a></li>'
         for opening, content in pairwise(tokens)
@@ -137,7 +141,10 @@ def _inline(tokens: Iterable[Token]) -> Iterator[Token]:
 
 
 def _address(link: str, directory: str) -> str:
-    """Convert a link to a guide's Markdown file into its URL; return other links unchanged."""
+    """Convert a link to a guide's Markdown file into its URL; return other links unchanged.
+
+    `directory` is the URL prefix of the guide's pages.
+    """
     name, hash_, heading = link.partition("#")
     if "://" in link or not name.endswith(".md"):
         return link

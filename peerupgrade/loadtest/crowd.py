@@ -45,8 +45,9 @@ _DISK = "/var/tmp"  # noqa: S108 - unlike /tmp, it is kept on a disk by conventi
 def parent_directory(*, on_disk: bool) -> str | None:
     """Return the directory for the files of a load test, or None for the default temporary one.
 
-    Only small clusters belong on a disk. Hundreds of nodes that share one disk wait for each
-    other's writes, which the nodes of a real cluster never do.
+    The directory is on a disk if `on_disk` is set, and otherwise in memory. The result is None if
+    it is not writable. Only small clusters belong on a disk. Hundreds of nodes that share one disk
+    wait for each other's writes, which the nodes of a real cluster never do.
     """
     wanted = _DISK if on_disk else _MEMORY
     return wanted if os.access(wanted, os.W_OK) else None
@@ -220,7 +221,8 @@ async def store_place(url: str, *, on_disk: bool = False) -> AsyncIterator[Store
 class Crowd:
     """The nodes of a load test, and the worker processes in which they run.
 
-    The last node in `names` is upgraded last, which triggers the switch.
+    The last node in `names` is upgraded last, which makes all nodes switch to the new version. The
+    test measures how long that switch takes.
     """
 
     names: Sequence[str]
@@ -228,7 +230,10 @@ class Crowd:
     place: StorePlace
 
     async def ask(self, do: str, **what: Any) -> list[Any]:
-        """Call the method named `do` in all worker processes, and return their results."""
+        """Call the method named `do` in all worker processes, and return their results.
+
+        `what` has the method's keyword arguments.
+        """
         return await ask_all(self.workers, do, **what)
 
     async def install(self, names: Sequence[str], version: str, quiet_s: float = 0.0) -> float:
@@ -246,7 +251,7 @@ class Crowd:
         return float(max(moments))
 
     async def all_operate(self, version: str) -> None:
-        """Wait until all nodes operate at a version."""
+        """Wait until all nodes of the load test are serving, and behave as `version`."""
 
         async def reached() -> bool:
             return all(
@@ -256,7 +261,7 @@ class Crowd:
         await self.until(reached, f"operate at {version}")
 
     async def complete(self, version: str) -> None:
-        """Wait until all nodes know that an upgrade is complete."""
+        """Wait until all nodes of the load test know that the upgrade to `version` is complete."""
 
         async def reached() -> bool:
             return all(await self.ask("complete", version=version))
@@ -264,7 +269,11 @@ class Crowd:
         await self.until(reached, f"know that {version} is complete")
 
     async def marks(self, version: str) -> dict[str, dict[str, float]]:
-        """Return each node's event times for the switch to a version, by node and event name."""
+        """Return each node's event times for the switch to a version, by node and event name.
+
+        An event is a stage of the switch, such as "received" or "confirmed". The times are seconds
+        on the monotonic clock.
+        """
         return {
             k: v for share in await self.ask("marks", version=version) for k, v in share.items()
         }
@@ -312,8 +321,8 @@ async def gathered(
         place: The store and the directory of the test.
         count: The number of nodes.
         processes: The number of processes that share the nodes.
-        whole: Whether the nodes have all features, including gossip and HTTP. In a small cluster,
-            each such node gets a process of its own.
+        whole: Whether the nodes have all features, including packets to each other (gossip) and an
+            HTTP server. In a small cluster, each such node gets a process of its own.
         module: The Python module that each process runs.
     """
     names = [f"n{number:04}" for number in range(count)]
@@ -338,7 +347,10 @@ async def begin(
 
 
 async def form(crowd: Crowd, **settings: Any) -> str:
-    """Start all nodes, wait until they operate at 1.0, and return the name of the cluster."""
+    """Start all nodes of a load test as a new cluster at version 1.0, and return its name.
+
+    This returns once all nodes are serving. `settings` apply to every node.
+    """
     cluster = crowd.place.new_cluster()
     settings["bootstrap_expect"] = len(crowd.names)
     async with crowd.limit("were admitted"):

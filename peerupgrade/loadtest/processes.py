@@ -48,6 +48,8 @@ class WorkerProcess:
     async def ask(self, do: str, **what: Any) -> Any:
         """Call the method named `do` in the worker process, and return its result.
 
+        `what` has the method's keyword arguments.
+
         Raises:
             UnavailableError: The method has raised a `PeerUpgradeError`.
             RuntimeError: The process has ended.
@@ -101,7 +103,11 @@ def shared(names: Sequence[str], processes: int) -> list[list[str]]:
 
 
 def run_worker(make: type) -> None:
-    """Run a worker process: create an object with `make`, and call the methods that stdin names."""
+    """Run as a worker process of a load test, and serve the parent's requests on stdin.
+
+    Each request names a method, which is called on one instance of the class `make`. The result is
+    written to stdout.
+    """
     buffer_stdout()
     uvloop.run(_serve_requests(make))
 

@@ -12,7 +12,8 @@ from peerupgrade.loadtest.crowd import Crowd
 class RaiseStage(NamedTuple):
     """One measured stage of a switch to a new acting version.
 
-    The stage ends when the slowest node has recorded the event whose name is `mark`.
+    An example is the stage in which every node saves the version to disk. The stage ends when the
+    slowest node has recorded the event whose name is `mark`.
 
     Attributes:
         by_nodes: True if every node has work to do in this stage; False if only the store and the
@@ -56,8 +57,8 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
         upgrade until all nodes have run their callbacks for the new version. `confirmed` has the
         same start, and ends when all nodes have confirmed their switch. `broadcast` is the part of
         `raise` after the master has asked the store to raise the acting version. Each `stage_...`
-        is the time that one stage adds. `cpu` and `store_cpu` are the CPU time of all nodes and of
-        the store.
+        is the time that one stage of the switch adds, such as the writes to disk. `cpu` and
+        `store_cpu` are the CPU time of all nodes and of the store.
     """
     *others, last = crowd.names
     await crowd.install(others, version)
@@ -132,7 +133,11 @@ async def start_bare(crowd: Crowd) -> None:
 
 
 async def bare_raise(crowd: Crowd) -> float:
-    """Switch the minimal comparison nodes once; return the seconds until the last has done so."""
+    """Switch the minimal comparison nodes once; return the seconds until the last has done so.
+
+    These nodes change version without any safety checks, so the result is a lower bound for the
+    time that real nodes take.
+    """
     began_s = await crowd.workers[0].ask("raise_bare")
     await asyncio.sleep(quiet_s(len(crowd.names)))
     return float(max(at for share in await crowd.ask("switched_bare") for at in share) - began_s)

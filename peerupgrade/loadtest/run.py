@@ -34,7 +34,7 @@ class LoadTestResult:
 
     Attributes:
         nodes, processes: The number of nodes, and of the processes that ran them.
-        formed_s: The time until all nodes operated.
+        formed_s: The time until all nodes had joined the new cluster and were serving.
         raise_ms: The time from the last node's upgrade until the last node had switched.
         limit_ms: The same time for minimal nodes that switch without any safety checks, as a lower
             bound.

@@ -34,9 +34,10 @@ end
 
 
 class _BareNode(Line):
-    """A minimal node for comparison, which only acknowledges, saves and confirms a switch.
+    """A minimal stand-in for a node, which shows how fast a switch of version could be at best.
 
-    `switched_s` is the monotonic time at which it last switched.
+    It only acknowledges the announcement of a switch, writes the order to switch to a file, and
+    confirms it. `switched_s` is the monotonic time at which it last switched.
     """
 
     def __init__(self, reply: bytes, file: Path) -> None:
@@ -67,6 +68,8 @@ class _BareNode(Line):
 class BareNodes:
     """The minimal comparison nodes of one load test process, which switch without any checks.
 
+    A load test times their switch of version as a lower bound for that of real nodes.
+
     Args:
         store, cluster: The URL of the store, and the name under which their keys are kept.
         nodes: The number of such nodes in all processes together.
@@ -96,7 +99,11 @@ class BareNodes:
                 await node.ask(b"SUBSCRIBE", self._channel)
 
     async def raise_all(self) -> float:
-        """Lead all minimal nodes through one switch; return the monotonic time of its start."""
+        """Lead all minimal nodes through one switch; return the monotonic time of its start.
+
+        These nodes stand in for real ones, without any safety checks. The switch is announced, and
+        is ordered once all have acknowledged that. This returns when all have confirmed it.
+        """
         if self._coordinator is None:
             self._coordinator = await self._link.connect()
             await self._coordinator.subscribe([self._coordinating], self._counted.put_nowait)

@@ -48,7 +48,8 @@ class NodeTimes:
     """The times of events on one node of a load test, on the monotonic clock.
 
     Attributes:
-        marks: The time of each event, by version and event name.
+        marks: The time of each event in a switch to a new version, such as "received" or
+            "confirmed", by version and event name.
         claimed_s: When the node last became master.
         admitted_s: When the node was last admitted.
         calls: The number of requests to the store, by kind.
@@ -61,7 +62,10 @@ class NodeTimes:
         self.calls: Counter[str] = Counter()
 
     def mark(self, version: Version | str | None, what: str) -> None:
-        """Record the time of an event in the switch to a version, unless it is already recorded."""
+        """Record the time of an event in the switch to a version, unless it is already recorded.
+
+        `what` is the name of the event, such as "confirmed".
+        """
         self.marks[str(version)].setdefault(what, time.monotonic())
 
 
@@ -270,7 +274,7 @@ class NodeWorker:
         return [node.operating for node in self.nodes.values()]
 
     async def complete(self, version: str) -> bool:
-        """Check whether all nodes know that an upgrade is complete."""
+        """Return whether all nodes of this process know that the upgrade to `version` is done."""
         records = [node.status().record for node in self.nodes.values()]
         return all(
             record is not None and str(record.data) == version and record.upgrade is None
@@ -298,7 +302,11 @@ class NodeWorker:
         return began_s
 
     async def marks(self, version: str) -> dict[str, dict[str, float]]:
-        """Return each node's event times for the switch to a version, by node and event name."""
+        """Return each node's event times for the switch to a version, by node and event name.
+
+        An event is a stage of the switch, such as "received" or "confirmed". The times are seconds
+        on the monotonic clock.
+        """
         return {name: NOTES[name].marks[version] for name in self.nodes}
 
     async def forget(self) -> int:

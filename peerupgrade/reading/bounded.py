@@ -18,7 +18,7 @@ FILE_BYTES_MAX = 4 * MIB
 
 
 class TooLargeError(OSError):
-    """The input exceeds its limit.
+    """A file or a stream has more bytes than the reader's size limit allows.
 
     It is an `OSError`, so callers report it with the file's name, like any other failure to read.
     """
@@ -45,7 +45,7 @@ def file_bytes(path: str | Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:
 
 
 def file_text(path: str | Path) -> str:
-    """Read a UTF-8 file that a program has written.
+    """Read a UTF-8 file that a program has written; raise `TooLargeError` if it is too large.
 
     For files that people have written, use `texts.read_file` instead.
     """

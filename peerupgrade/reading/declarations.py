@@ -106,9 +106,10 @@ class Declaration:
         )
 
     def is_given(self, value: object) -> bool:
-        """Return False for an empty value that should be treated as if it were not set.
+        """Return whether a value counts as given for this setting.
 
-        Scripts often pass on variables that are unset.
+        An empty value does not, unless the setting declares a meaning for it, because scripts often
+        pass on variables that are unset.
         """
         return bool(self.empty) or value not in ("", (), [], {})
 
@@ -204,10 +205,10 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
 
 
 def expected(kind: Any) -> str:
-    """Describe the allowed values of a declared type.
+    """Describe the allowed values of a setting's type in words, such as "true or false".
 
-    If the type's annotation has a title, the description uses that as the noun. An example is shown
-    in place of a regular expression.
+    If the type's annotation has a title, that replaces the usual noun, such as "a number". If it
+    has an example, as types with a regular expression do, the result is that example.
     """
     from msgspec import inspect
 

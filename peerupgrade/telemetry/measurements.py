@@ -20,7 +20,7 @@ class Durations:
     _counts: list[int] = field(default_factory=lambda: [0] * (len(BOUNDS_S) + 1))
 
     def add(self, took_s: float) -> None:
-        """Count a duration."""
+        """Add a duration to the histogram, in its bucket and in the sum."""
         self.total_s += took_s
         self._counts[bisect_left(BOUNDS_S, took_s)] += 1
 
@@ -36,11 +36,13 @@ class Measurements:
 
     Attributes:
         store: The durations of requests to the store, by kind.
-        lock: The durations of requests to the lock servers, by number; 0 is the store.
+        lock: The durations of requests for the lock that elects the master, by the number of the
+            server that was asked; 0 is the store.
         persist: The durations of saves of the node's own state.
         callbacks: How long the program's callbacks took for each change of the version.
         steps: The durations of the steps of this node's upgrades, by name.
-        converted: The number of documents that this node has converted, by collection.
+        converted: The number of documents of shared data that this node has converted to a new
+            format, by the name of their collection.
     """
 
     store: dict[str, Durations] = field(default_factory=lambda: defaultdict(Durations))

@@ -54,6 +54,9 @@ class Installed:
 class ReleaseProcess:
     """Controls the child process in which a test runs all nodes of one release.
 
+    The test sends the process numbered calls, such as to start a node, and passes the broadcasts of
+    the in-memory store on to it.
+
     Attributes:
         next_at_s: The virtual time of the process's next timer; None if it has none.
         results: The outcome of each finished call, by its number: whether it succeeded, and its
@@ -92,7 +95,9 @@ class ReleaseProcess:
     def resume(self, now_s: float, order: str, *details: Any) -> None:
         """Send the child process an order, and wait until it has nothing left to do.
 
-        `now_s` is the virtual time to which the child sets its clock.
+        The order is "call" to call a method, "deliver" to pass on a broadcast, or "continue" to let
+        only time pass. `details` are its arguments. `now_s` is the virtual time to which the child
+        sets its clock.
         """
         self._connection.send((now_s, self._shared, order, details))
         self._run_until_it_rests()
@@ -184,17 +189,21 @@ class InstalledCluster:
             process.begin(seed, self.store, shared)
 
     async def start(self, name: str, installed: str, release: Installed, **settings: Any) -> None:
-        """Start a node in the process of its release, and wait until it may serve."""
+        """Start a node in the process of its release, and wait until it may serve.
+
+        `installed` is the version that the node reports. A node that has run before continues with
+        its saved state, even under another release.
+        """
         home = self._homes[name] = self._processes[release]
         await self._call(home, "", "start", name, installed, self._disks.get(name), **settings)
         self.programs[name] = _Program(partial(self._call, home, name))
 
     async def stop(self, name: str) -> None:
-        """Stop a node properly; it stays a member."""
+        """Stop a node of the test cluster gracefully; it stays a member."""
         self._disks[name] = await self._call(self._homes.pop(name), "", "stop", name)
 
     async def crash(self, name: str) -> None:
-        """Kill a node. Its disk remains."""
+        """Kill a node of the test cluster without warning. Its saved state remains."""
         self._disks[name] = await self._call(self._homes.pop(name), "", "crash", name)
 
     async def stop_all(self) -> None:

@@ -17,6 +17,8 @@ from peerupgrade.testing.gates import Gate, Releases, find_gates
 class GateCoverage:
     """Records what `Node.is_active` returns at each place that calls it, until `stop` is called.
 
+    A test run uses this to report the gates that it has not seen both open and closed.
+
     Args:
         directory: The directory to which the paths are relative.
         paths: The files and directories of the program.
@@ -48,7 +50,7 @@ class GateCoverage:
 
     @property
     def count(self) -> int:
-        """Number of gates in the program."""
+        """The number of `is_active` calls in the program's source, whether they have run or not."""
         return len(self._gates)
 
     def missing(self) -> list[str]:

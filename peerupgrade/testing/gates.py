@@ -40,7 +40,8 @@ class Gate:
 
     Attributes:
         call: The name of the method that is called, such as `is_active`. For an Alembic revision it
-            is `expand` or `contract`, or the name of an operation that breaks older programs.
+            is the phase: `expand` adds to the schema, and `contract` removes what only older
+            releases need. It can also be the name of an operation that breaks older programs.
         version: The version as it is written; "" if there is none, or if only running the program
             would tell.
         problem: What is wrong with the gate; None if nothing is.

@@ -29,7 +29,7 @@ from peerupgrade.testing.virtual_time import JumpingSelector, VirtualTimeLoop
 
 
 class _Store:
-    """A proxy for the in-memory store, which lives in the test's process."""
+    """A child process's proxy for the in-memory store, which lives in the test's process."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -84,7 +84,10 @@ class _Clock(JumpingSelector):
 
 
 class _Host:
-    """Runs the nodes of one release during one test upgrade, on orders from the test's process."""
+    """Runs the nodes of one release during one test upgrade, on orders from the test's process.
+
+    This object lives in a child process, so that the release can have its own virtual environment.
+    """
 
     def __init__(self, connection: Connection, release: Callable[..., Any], seed: int) -> None:
         self._connection = connection

@@ -39,8 +39,10 @@ Receive: TypeAlias = Callable[[Broadcast], None]
 class MemoryCluster:
     """An in-memory stand-in for a cluster's Redis servers: store, lock servers and pub/sub.
 
+    Server 0 is the store. The others only vote on the lock that elects the master.
+
     Attributes:
-        state: The contents of the store, including the lock of server 0.
+        state: The contents of the store, including its copy of that lock.
         identity: The id of the simulated server process, which changes with each restart.
         down: Whether the store and its pub/sub have stopped answering.
         locks_down: The numbers of the other lock servers that do not answer.
@@ -146,7 +148,11 @@ class MemoryCluster:
 
 
 class Server(Protocol):
-    """The interface through which in-memory connections use a `MemoryCluster` or its proxy."""
+    """The interface of the in-memory store, as a test node's connections use it.
+
+    A `MemoryCluster` implements it. So do the objects that forward to one, from another process or
+    over a connection that a test can cut.
+    """
 
     @property
     def down(self) -> bool:

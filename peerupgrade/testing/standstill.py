@@ -60,7 +60,8 @@ class Standstill:
     def check(self, loop: VirtualTimeLoop, patience_s: float) -> None:
         """Check whether the test is stuck. Call this before each jump of the virtual clock.
 
-        `patience_s` is the real time for which nothing must have changed.
+        A test is stuck if the cluster has made no progress for a long virtual time and for
+        `patience_s` real seconds, and is not merely waiting for a timer or a deadline.
 
         Raises:
             StandstillError: The test waits in vain.

@@ -94,7 +94,7 @@ def rolling(  # noqa: PLR0913 - all are keywords
         downgrades: Whether to complete the upgrade halfway through, and then let an operator try to
             lower the acting version again and to put the old release back.
         changes: The named changes of the new release, if you use those in place of version numbers.
-            The old release lacks the last change. Without it, the releases are 1.0 and 2.0.
+            The old release lacks the last change. If this is empty, the releases are 1.0 and 2.0.
 
     Returns:
         A test without parameters. A failure has notes: its seed, and the shortest sequence of

@@ -45,7 +45,8 @@ class JumpingSelector(selectors.DefaultSelector):
     def rest(self, timeout_s: float | None) -> None:
         """Move the virtual clock forward by the time that the event loop wants to sleep.
 
-        None means that no timer is left. The test could never continue, so this raises an error.
+        If `timeout_s` is None, no timer is left. The test could then never continue, so this raises
+        `RuntimeError`.
         """
         if timeout_s is None:
             raise RuntimeError("the test waits for something that can never happen")

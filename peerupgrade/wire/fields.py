@@ -55,7 +55,7 @@ class RecordChange(Struct, frozen=True):
     """A broadcast that carries only the changes to the cluster's state, not all of it.
 
     Attributes:
-        before, after: Hashes that identify the cluster record before and after the change.
+        before, after: Hashes that identify the cluster's state before and after the change.
         fields: The changed fields, in the form that they have in the store.
         rollout: The changes to the progress of the node-by-node upgrade, as JSON. It is "" if there
             are none, or if `fields` has that progress in full.
@@ -92,7 +92,7 @@ def record_from_fields(fields: Mapping[str, str]) -> ClusterRecord:
 
 
 def member_to_fields(member: Member) -> dict[str, str]:
-    """Convert a member to a map of strings."""
+    """Convert the state of a member to the map of strings that the store keeps."""
     return _flat(member)
 
 
@@ -133,9 +133,10 @@ def hook_from_fields(fields: Mapping[str, str]) -> HookState:
 
 
 def request_to_fields(request: Request) -> _Fields:
-    """Convert a request to the map of strings that its Lua script takes.
+    """Convert a request to the store into the map of strings that its Lua script takes.
 
-    A cluster record or a member in the request becomes a nested map.
+    The store carries out each request by running such a script. If the request contains the
+    cluster's state or a member, that becomes a nested map.
     """
     return _to_fields(request)
 
@@ -220,7 +221,9 @@ def _from_fields(kind: type[_T], fields: Mapping[str, Any]) -> _T:
 
 
 def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Parse the entries of a map of strings that are fields of `kind`, and ignore the others.
+    """Parse the entries of a map of strings into values for the fields of the struct `kind`.
+
+    Return the values by field name. Entries that are not fields of `kind` are ignored.
 
     Raises:
         DataError: A value cannot be read.

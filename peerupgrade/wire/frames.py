@@ -58,6 +58,9 @@ _ARRAY_BYTES = 4  # a longer array of news has a longer header
 class Frames:
     """Wraps outgoing gossip packets in encrypted or checksummed frames, and unwraps incoming ones.
 
+    Gossip packets are those that nodes send to each other directly, to find out which of them are
+    reachable. A frame is the form in which one packet travels over the network.
+
     Args:
         cluster: The name of the cluster. Frames of other clusters are refused, even with the same
             key.
@@ -78,9 +81,9 @@ class Frames:
     def datagram(self, packet: Packet) -> bytes | None:
         """Encode a gossip packet as a frame that fits into a UDP datagram.
 
-        If the packet is too large, the last of the node heartbeats that it carries are dropped,
-        because other packets will carry them. A packet with the full list of nodes is never
-        shortened.
+        A packet carries heartbeats, each of which is the state of one node. If the packet is too
+        large, the last heartbeats are dropped, because other packets will carry them. A packet with
+        the full list of nodes is never shortened.
 
         Returns:
             The frame, or None if the packet must be sent over TCP.
@@ -195,8 +198,9 @@ class Frames:
 def _datagram_bytes(packet: Packet) -> int:
     """Return the size limit for the UDP datagram that carries this gossip packet.
 
-    The limit is higher than usual if the first heartbeat in the packet is large, as that of a node
-    with many labels is. Otherwise that heartbeat could never be sent.
+    A packet carries heartbeats, each of which is the state of one node. The limit is higher than
+    usual if the first of them is large, as that of a node with many labels is. Otherwise that
+    heartbeat could never be sent.
     """
     first = () if isinstance(packet, Table) else packet.news[:1]
     is_large = any(heartbeat_bytes(beat) > _LARGE_HEARTBEAT_BYTES for beat in first)
@@ -206,7 +210,8 @@ def _datagram_bytes(packet: Packet) -> int:
 def _fitting(packet: Ping | PingRequest | Ack | Update, spare: int) -> Packet | None:
     """Shorten a gossip packet to `spare` bytes by dropping the last of the heartbeats it carries.
 
-    Return None if the packet is too large even without any heartbeats.
+    Each heartbeat is the state of one node. Return None if the packet is too large even without any
+    heartbeats.
     """
     spare -= len(packet_to_bytes(replace(packet, news=()))) + _ARRAY_BYTES
     if spare < 0:

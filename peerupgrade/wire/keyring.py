@@ -49,7 +49,7 @@ class Key:
 
     @classmethod
     def new(cls) -> Key:
-        """Generate a key."""
+        """Generate a random key for encrypting the packets between nodes."""
         return cls(secrets.token_bytes(KEY_BYTES))
 
     @classmethod
@@ -80,7 +80,7 @@ class Key:
         return self._cipher.encrypt(nonce, plain, header)
 
     def open(self, nonce: bytes, sealed: bytes | memoryview, header: bytes) -> bytes:
-        """Decrypt `sealed` and verify `header`.
+        """Decrypt `sealed` and return the plain bytes, verifying the unencrypted `header` too.
 
         Raises:
             FrameError: The data or the header was changed, or belongs to another cluster.
@@ -94,7 +94,9 @@ class Key:
 
 
 class Keyring:
-    """The keys for a node's gossip. The first key encrypts, and all of them decrypt.
+    """The keys that encrypt the packets which nodes send to each other directly (gossip).
+
+    The first key encrypts, and all of them decrypt, so that a key can be replaced node by node.
 
     Raises:
         ConfigError: There are no keys, too many, or two with the same id.
@@ -125,7 +127,7 @@ class Keyring:
         return self._by_id.get(key_id)
 
     def named(self, name: str) -> Key:
-        """Find a key by its name.
+        """Return the key with this name, which is its id in hexadecimal.
 
         Raises:
             ConfigError: The key is not in the keyring.

@@ -15,15 +15,15 @@ _SOURCES_MAX = 4096
 class ReplayGuard:
     """Detects replayed gossip packets, with a sliding window like that of IPsec (RFC 4303).
 
-    Theory of operation: a sender numbers its frames within a session, which is a random value of
-    its process. For each session the guard keeps the highest number, and one bit for each lower
-    number in the window. Older frames are refused. Only frames that were decrypted successfully are
-    checked, so senders without the key cannot use up the guard's memory.
+    Theory of operation: a sender numbers its encrypted packets (frames) within a session, which is
+    a random value that identifies its process. For each session the guard keeps the highest number,
+    and one bit for each lower number in the window. Older frames are refused. Only frames that were
+    decrypted successfully are checked, so senders without the key cannot use up the guard's memory.
 
     A replay can still succeed once if the receiver has restarted, or has seen 4,096 other sessions
-    since. That is harmless. Heartbeats and records are ordered, so old ones change nothing; nobody
-    waits for an old acknowledgement; an old ping causes one answer, to the address that it
-    contains.
+    since. That is harmless. The states of nodes and of the cluster that packets carry are numbered,
+    so old ones change nothing; nobody waits for an old acknowledgement; an old ping causes one
+    answer, to the address that it contains.
     """
 
     def __init__(self) -> None:
@@ -63,8 +63,9 @@ _WINDOW_BITS = (1 << WINDOW) - 1
 class SourceLimits:
     """Limits the rate of gossip packets: each known sender has a token bucket, others share one.
 
-    A source is known once it has sent an authentic frame. A flood from forged addresses therefore
-    only empties the shared bucket, and cannot displace known sources.
+    A sender (source) is known once one of its packets (frames) has passed verification. A flood
+    from forged addresses therefore only empties the shared bucket, and cannot displace known
+    sources.
 
     Args:
         per_s: The sustained rate of frames per source.

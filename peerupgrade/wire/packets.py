@@ -98,7 +98,7 @@ def packet_to_bytes(packet: Packet) -> bytes:
 
 
 def packet_from_bytes(payload: bytes) -> Packet:
-    """Decode a gossip packet from the decrypted payload of a frame.
+    """Decode a packet from another node (gossip), after any encryption has been removed.
 
     Raises:
         FrameError: The kind is unknown, or the payload is invalid.
@@ -136,7 +136,10 @@ def _check_depth(body: bytes) -> None:
 
 
 def heartbeat_bytes(beat: Heartbeat) -> int:
-    """Return the number of bytes that one node's heartbeat takes up in a gossip packet."""
+    """Return the number of bytes that one node's heartbeat takes up in a gossip packet.
+
+    A heartbeat is the state of one node, such as its versions and whether it is reachable.
+    """
     return len(_encode(_heartbeat_to_array(beat)))
 
 
@@ -313,9 +316,10 @@ class _Layout:
     Args:
         kind: The first byte of the payload.
         packet: The type of the packet.
-        fields: The names and size-limited types of the array's items, except for the two that every
-            packet begins with. The cluster's state, if present, must come first, and the heartbeats
-            last. The others are in the order in which `packet` declares them.
+        fields: The names and size-limited types of the array's items, except for `sender` and
+            `digest`, with which every packet begins. The cluster's state, if present, must come
+            first, and the states of nodes (heartbeats) last. The others are in the order in which
+            `packet` declares them.
     """
 
     def __init__(self, kind: int, packet: Callable[..., Packet], **fields: Any) -> None:
