@@ -24,6 +24,7 @@ MUTANTS = [
         "return request",
         whole=True,
     ),
+    Mutant("task given up", "a node whose task has failed counts as done", part="task_given_up"),
     Mutant("way back frozen", "a downgrade waits for the end of a freeze", "True"),
     Mutant("refused pause", "a master repeats a refused commit at once", "(True, 0.0)"),
     Mutant("R44", "a restart forgets a switch that has not succeeded", "state"),

@@ -133,7 +133,7 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     match rollout.kind:
         case RolloutKind.RESTART | RolloutKind.TASK:
             has_begun = _is_in(rollout, member.turn_progress)
-            return not has_begun or member.id in rollout.task_given_up
+            return not has_begun or member.id in rollout.task_given_up  # mutant: task given up
         case RolloutKind.DOWNGRADE:
             may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
             return may_serve and member.installed > rollout.version

@@ -62,7 +62,8 @@ _CONTRADICTS, _HURRIES = 0.5, 0.3  # probabilities after an abort, and with each
 _DOUBTS = 12  # how often an operator looks at a probation
 _TRIES_FIRST = 0.2  # probability that a rollout only prepares
 _THAWS = 0.3  # probability that a freeze is ended early
-_TASKS = 0.1  # probability that it only restarts the nodes
+_TASKS = 0.1  # probability that it only restarts the nodes, or runs a task on them
+_TASK_FAILS, _RETRIES = 0.5, 5  # probability that a task fails on a node, and the attempts to retry
 _REINSTALLS = 0.5  # probability that a downgrade includes the older version
 _BACK = 0.2  # probability that a rollout returns to the acting version
 _NEWER_LEVELS = 2  # protocol levels above that of this release
@@ -329,7 +330,7 @@ def roll_out(fault: Injection) -> bool:
     """Start a rollout with random options; return False if none was started.
 
     In a rollout, the cluster works through its nodes one after the other. Here it upgrades them,
-    restarts them, or puts the release of the acting version back on them.
+    runs a task on them, or puts the release of the acting version back on them.
     """
     world, record = fault.world, fault.world.store.state.record
     newer = [
@@ -342,7 +343,7 @@ def roll_out(fault: Injection) -> bool:
         back = fault.rng.choice((commands.StartRollout, StartDowngrade))
         return world.command(back(record.acting, "operator", strategy=_carefully(fault)))
     if drawn < _BACK + _TASKS:
-        return world.command(commands.StartTask("restart", "operator", strategy=_carefully(fault)))
+        return _run_task(fault)
     strategy = Strategy(
         BUDGET,
         canary=fault.rng.choice((0, 0, 1)),
@@ -364,6 +365,23 @@ def roll_out(fault: Injection) -> bool:
     if started and strategy.probation_ms:
         _doubt(fault, _DOUBTS)
     return started
+
+
+def _run_task(fault: Injection) -> bool:
+    """Let all nodes restart or run a named task; return False if the command is refused.
+
+    Sometimes a step fails on one node, so that the rollout leaves it out and an operator retries.
+    """
+    strategy, task = _carefully(fault), fault.rng.choice(("restart", "patch"))
+    if not fault.world.command(commands.StartTask(task, "operator", strategy=strategy)):
+        return False
+    machine = fault.pick_machine() if fault.rng.random() < _TASK_FAILS else None
+    if machine is not None:
+        machine.step_fails = 1
+        retry = partial(fault.world.command, commands.RetryNode(machine.name, "operator"))
+        for _ in range(_RETRIES):  # most come too early or too late, and are refused
+            fault.later(0.5, 10.0, retry)
+    return True
 
 
 def _carefully(fault: Injection) -> Strategy:
