@@ -32,7 +32,7 @@ def from_toml(value: object) -> object:
 def check_moment(text: str) -> str:
     """Validate a date or time, and return it in normal form with its time zone.
 
-    An empty text stays empty.
+    The normal form looks like "2026-12-20 22:00 UTC". An empty text stays empty.
 
     Raises:
         ConfigError: The text cannot be parsed.

@@ -32,6 +32,9 @@ _TIME = re.compile(r"(\d\d):(\d\d)")
 def check_window(text: str) -> str:
     """Validate a maintenance window, such as `mon-fri 22:00-05:00`, and normalize it.
 
+    A window is a weekly time in which a rollout may take nodes down. The result has single spaces,
+    and is in lower case except for its time zone.
+
     Raises:
         ConfigError: The window cannot be parsed.
     """
@@ -53,7 +56,11 @@ class _Span(NamedTuple):
 
 
 def opens_at_ms(windows: Collection[str], now_ms: int) -> int:
-    """Return when the next maintenance window opens; `now_ms` if one is open or none is set."""
+    """Return when the next maintenance window opens; `now_ms` if one is open or none is set.
+
+    The `windows` are weekly times in which a rollout may take nodes down. An example is `mon-fri
+    22:00-05:00`. Times are Unix milliseconds.
+    """
 
     def opens_ms(span: _Span) -> int:
         local_ms = to_local(now_ms, span.zone)
@@ -67,7 +74,11 @@ def opens_at_ms(windows: Collection[str], now_ms: int) -> int:
 
 
 def closed_at_ms(windows: Collection[str], now_ms: int) -> int:
-    """Return when the last maintenance window closed. Call it only while none is open."""
+    """Return when the last maintenance window closed. Call it only while none is open.
+
+    The `windows` are weekly times in which a rollout may take nodes down. Times are Unix
+    milliseconds.
+    """
 
     def closed_ms(span: _Span) -> int:
         local_ms = to_local(now_ms, span.zone)
@@ -78,7 +89,10 @@ def closed_at_ms(windows: Collection[str], now_ms: int) -> int:
 
 
 def first_zone(windows: Collection[str]) -> str:
-    """Return the time zone of the first maintenance window, in which times are shown."""
+    """Return the time zone of the first maintenance window, in which times are shown.
+
+    Without any window, the result is "UTC".
+    """
     return next((span.zone for window in windows for span in _spans(window)), "UTC")
 
 

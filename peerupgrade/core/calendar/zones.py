@@ -33,7 +33,7 @@ def check_zone(zone: str | None) -> str:
 
 
 def zone_hint(text: str) -> str:
-    """Warn if a text ends in a time zone that is easily misunderstood; otherwise return "".
+    """Return a warning if a text ends in a time zone that is easily misunderstood; else "".
 
     `EST` has no summer time, and `Etc/GMT+2` is behind UTC.
 

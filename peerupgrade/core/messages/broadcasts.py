@@ -39,13 +39,15 @@ class FloorAcknowledged(Struct, frozen=True):
 class MasterHeartbeat(Struct, frozen=True):
     """The broadcast that the master has extended its lock, with a summary of the store.
 
-    Nodes compare the summary with what they know, and so notice missed broadcasts.
+    The master holds its role by a lock that expires unless it is extended. Nodes compare the
+    summary with what they know, and so notice missed broadcasts.
 
     Attributes:
         epoch: The master's number, which grows with each new master.
-        record_epoch: The newest epoch in the store. It also grows when the store is found to have
-            possibly lost writes.
-        revision, members_revision: The revisions of the cluster record and of the members.
+        record_epoch: The newest such number in the store. It also grows when the store is found to
+            have possibly lost writes.
+        revision, members_revision: The store's counts of changes to the cluster record and to the
+            members.
         members: The number of members; 0 if it is unknown.
         identity: Identifies the store's server process; "" if it is unknown. It can change without
             breaking any connection, for example when a slot of a Redis Cluster moves.
@@ -61,11 +63,14 @@ class MasterHeartbeat(Struct, frozen=True):
 
 
 class LockReleased(Struct, frozen=True):
-    """The master has released its lock, so other nodes may try to become master at once."""
+    """The broadcast that the master has given up its role, so others may compete for it at once."""
 
 
 class MemberExcluded(Struct, frozen=True):
-    """A member was excluded."""
+    """The broadcast that a member was removed from the cluster, by an operator or the master.
+
+    `incarnation` is the number of the registration that was removed.
+    """
 
     id: str
     incarnation: int

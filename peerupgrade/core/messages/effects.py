@@ -33,7 +33,11 @@ from peerupgrade.core.model.versions import Behaviour, Version
 
 
 class PersistedState(Struct, frozen=True):
-    """The state that a node keeps on its own disk."""
+    """The state that a node keeps on its own disk, so that it survives a restart.
+
+    It has the node's identity, the newest cluster record that it has applied, and the progress of
+    its upgrade.
+    """
 
     token: str = ""  # random and new with each start; proves that this node owns its name
     earlier_tokens: tuple[str, ...] = ()  # those that the store accepted before, the newest first
@@ -61,7 +65,10 @@ class Requester(StrEnum):
 
 
 class Timer(StrEnum):
-    """The purpose of a timer. Setting a timer replaces the earlier one of its kind."""
+    """The kinds of timers that a node has, such as the one for renewing its lease.
+
+    Setting a timer replaces the earlier one of its kind.
+    """
 
     CONTEND = "contend"
     ROUND = "round"
@@ -96,7 +103,11 @@ class CallStore(Struct, frozen=True):
 
 
 class CallLock(Struct, frozen=True):
-    """Send a request to one of the servers that hold the master's lock, number `server`."""
+    """Send a request to one of the servers that hold the master's lock, number `server`.
+
+    The nodes elect the master by competing for that lock. `round` is repeated in the reply, so that
+    replies to earlier requests can be ignored.
+    """
 
     server: int
     request: LockRequest
@@ -104,7 +115,10 @@ class CallLock(Struct, frozen=True):
 
 
 class SetTimer(Struct, frozen=True):
-    """Set a timer that delivers the input `TimerFired` at `at_s` on the node's clock."""
+    """Set a timer that delivers the input `TimerFired` at `at_s` on the node's clock.
+
+    That input repeats `token`, so that the node can recognize a timer that it has since replaced.
+    """
 
     timer: Timer
     at_s: float
@@ -118,7 +132,11 @@ class Persist(Struct, frozen=True):
 
 
 class Switch(Struct, frozen=True):
-    """Run the program's callbacks that tell it of a new acting version, in order."""
+    """Run the program's callbacks that tell it of a new acting version, in order.
+
+    `previous` is the version that the program switches from, or None if the node was not serving.
+    `attempt` numbers the switch, and is repeated in the result.
+    """
 
     version: Version
     previous: Version | None
@@ -135,7 +153,8 @@ class Operate(Struct, frozen=True):
 class Drain(Struct, frozen=True):
     """Wait until the program's operations that began under an earlier version have ended.
 
-    The node's driver then answers with the input `Drained`.
+    `behaviour` has the versions that apply from now on. The code that runs the node then answers
+    with the input `Drained`, which repeats the number `attempt`.
     """
 
     behaviour: Behaviour
@@ -143,7 +162,10 @@ class Drain(Struct, frozen=True):
 
 
 class WatchMembers(Struct, frozen=True):
-    """Subscribe to the channel that announces changes of members, or unsubscribe."""
+    """Subscribe to the channel that announces changes of members, or unsubscribe.
+
+    Only the master needs these messages. `on` is true to subscribe.
+    """
 
     on: bool
 
@@ -181,7 +203,7 @@ class TurnStepOrder(Struct, frozen=True):
     """The order to run one step of this node's upgrade, such as drain or install.
 
     Attributes:
-        progress: The step, as saved to disk.
+        progress: The progress of the upgrade, which names the step and the version to install.
         check_only: Whether to find out if the step has run already, instead of running it.
     """
 
@@ -205,15 +227,19 @@ class StopTurnStep(Struct, frozen=True):
 
 
 class RunProbes(Struct, frozen=True):
-    """Run the health probes of the node's program."""
+    """Run the health probes of the node's program.
+
+    A probe is a request or command that tests whether the program works. The result repeats the
+    number `call`.
+    """
 
     call: int
 
 
 class MeasureChecks(Struct, frozen=True):
-    """Measure the checks of a rollout on the upgraded `node`.
+    """Measure numbers such as error rates ("checks") on the upgraded `node`.
 
-    Checks that compare it with other nodes are also measured on the `others`.
+    Checks that compare it with nodes of another version are also measured on the `others`.
     """
 
     call: int
@@ -222,7 +248,7 @@ class MeasureChecks(Struct, frozen=True):
 
 
 class SendPacket(Struct, frozen=True):
-    """Send a packet to another node. It may be lost."""
+    """Send a packet directly to the node at the address `to`, without the store. It may be lost."""
 
     to: str
     packet: Packet
@@ -239,7 +265,8 @@ class Emit(Struct, frozen=True):
 
     Attributes:
         detail: The short form, which programs read in the event stream and in a JSON log.
-        sentence: What has happened, in words that need neither the event's name nor the source.
+        sentence: What has happened, in words that need neither the event's name nor the source
+            code.
     """
 
     event: EventName
@@ -248,7 +275,10 @@ class Emit(Struct, frozen=True):
 
 
 class Stopped(Struct, frozen=True):
-    """The node has left the cluster or is away, so its process may end."""
+    """The node has finished stopping, so its process may end.
+
+    It has either left the cluster, or stays registered as a member that is out of service.
+    """
 
 
 Effect: TypeAlias = (

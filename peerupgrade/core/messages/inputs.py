@@ -34,7 +34,11 @@ class StoreReplied(Struct, frozen=True):
 
 
 class LockReplied(Struct, frozen=True):
-    """The reply of one lock server to a request in the election of the master."""
+    """The reply of one lock server to a request in the election of the master.
+
+    The master is the node that holds a lock on a majority of these servers. `server` is the index
+    of the one that replied, and `round` is the number of the request.
+    """
 
     server: int
     round: int
@@ -42,7 +46,10 @@ class LockReplied(Struct, frozen=True):
 
 
 class TimerFired(Struct, frozen=True):
-    """A timer has fired."""
+    """A timer that the node has set is due.
+
+    `token` tells which setting of this timer it was, so that a replaced one can be ignored.
+    """
 
     timer: Timer
     token: int
@@ -87,20 +94,23 @@ class StillRunning(Struct, frozen=True):
 
 
 class BroadcastReceived(Struct, frozen=True):
-    """A message has arrived by publish/subscribe."""
+    """A message, such as a changed cluster record, has arrived by the store's publish/subscribe."""
 
     broadcast: Broadcast
     on_members_channel: bool = False
 
 
 class MemberMessagesReceived(Struct, frozen=True):
-    """Several messages about members have arrived by publish/subscribe, in this order."""
+    """The master has received several messages about members from the store, in this order.
+
+    Each reports a changed member, or a member's acknowledgement that the acting version will rise.
+    """
 
     messages: tuple[MemberMessage, ...]
 
 
 class PacketReceived(Struct, frozen=True):
-    """A packet of another node has arrived."""
+    """A packet, such as a ping, has arrived directly from another node."""
 
     packet: Packet
 
@@ -190,7 +200,10 @@ class Probed(Struct, frozen=True):
 
 
 class ChecksMeasured(Struct, frozen=True):
-    """One new sample of each check on an upgraded node, by the name of the check."""
+    """New measurements on an upgraded node, such as its error rate, by the name of their check.
+
+    `call` is the number of the request to measure.
+    """
 
     call: int
     samples: Mapping[str, Sample]
@@ -217,7 +230,10 @@ class Start(Struct, frozen=True):
 
 
 class InstalledChanged(Struct, frozen=True):
-    """Other software was installed on this node."""
+    """Another release of the program was installed on this node.
+
+    `lowest` is the oldest version that this release supports.
+    """
 
     installed: Version
     lowest: Version
@@ -238,11 +254,15 @@ class SetAway(Struct, frozen=True):
 
 
 class Resign(Struct, frozen=True):
-    """Hand mastership over to another node."""
+    """The command that this node give up the role of master, so that another node takes it."""
 
 
 class Stop(Struct, frozen=True):
-    """Stop the node: leave the cluster, or stay registered as away."""
+    """The command to stop the node.
+
+    With `leave`, it leaves the cluster. Otherwise it stays a member that is out of service
+    ("away").
+    """
 
     leave: bool
 

@@ -27,7 +27,7 @@ _LABEL_BYTES_MAX, _LABEL_OVERHEAD_BYTES = 1_000, 4
 
 
 class Condition(StrEnum):
-    """Whether a node is reachable, as far as gossip knows."""
+    """Whether a node is alive, suspected, failed or gone, as the nodes' mutual pings show."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"  # did not answer, and can still refute the suspicion
@@ -36,14 +36,14 @@ class Condition(StrEnum):
 
 
 class Heartbeat(Struct, frozen=True):
-    """The state of one node, as it travels by gossip.
+    """The state of one node, as nodes pass it on to each other directly (gossip).
 
     Attributes:
         incarnation: The number that the store assigned when it admitted this start of the node.
         number: Grows each time the node publishes a new state.
         installed: The installed version as text, because gossip does not compare versions.
         lowest: The lowest supported version.
-        address: The `host:port` of its gossip.
+        address: The `host:port` at which it receives gossip.
         condition: Its reachability, as the sender of the packet sees it.
         operating: The version that it operates at; "" if it does not operate.
         reported_by: The node that declared it suspect or failed; "" if the state comes from the
@@ -81,6 +81,8 @@ def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:
 class Digest(Struct, frozen=True):
     """A summary of what the sender of a gossip packet knows, to detect differences.
 
+    Nodes add it to every packet that they send directly to each other.
+
     Attributes:
         generation, revision, epoch: Identify the newest cluster record that it has applied; "" and
             0 if it has none.
@@ -112,6 +114,7 @@ class Ping(Struct, frozen=True):
 class PingRequest(Struct, frozen=True):
     """Ask another node to ping `target`, and to forward the answer to `address`.
 
+    A node sends this when its own ping got no answer, in case only its route to `target` is broken.
     This is the indirect probe of SWIM, its "ping-req".
     """
 
@@ -139,8 +142,8 @@ class Update(Struct, frozen=True):
 
     Attributes:
         record: The sender's newest record, if the receiver may not have it.
-        relay_until: The receiver forwards the packet to all nodes whose names follow its own, up to
-            this name. With "", it does not forward the packet.
+        relay_until: A node's name. The receiver forwards the packet to all nodes whose names follow
+            its own, up to this name. With "", it does not forward the packet.
     """
 
     sender: str

@@ -16,7 +16,11 @@ from peerupgrade.wording.sentences import with_detail
 
 
 class View(Struct, frozen=True):
-    """The current cluster record, and the identity of the server process that returned it."""
+    """The store's reply with the current cluster record, and which server process sent it.
+
+    The process's `identity` lets a node notice a restart or failover, which may have lost writes.
+    `record` is None if the store has no cluster.
+    """
 
     record: ClusterRecord | None
     identity: str
@@ -40,7 +44,10 @@ class SnapshotRead(Struct, frozen=True):
 
 
 class SeedsFound(Struct, frozen=True):
-    """The gossip addresses (`host:port`) of a few other members; empty if none gossips."""
+    """The store's reply with the `host:port` of a few other members, for contacting them directly.
+
+    Nodes ping each other at these addresses (gossip). There are none if no other member gossips.
+    """
 
     addresses: tuple[str, ...]
 
@@ -71,7 +78,10 @@ class Attached(Struct, frozen=True):
 
 
 class Done(Struct, frozen=True):
-    """The change was written; `durable` says whether enough replicas have confirmed it."""
+    """The store's reply that it has carried out the requested change.
+
+    `durable` says whether enough of the store's replicas have confirmed the write.
+    """
 
     view: View
     durable: bool = True
@@ -105,7 +115,10 @@ class NotMember(Struct, frozen=True):
 
 
 class Unverified(Struct, frozen=True):
-    """The store may have lost writes, or has no cluster record. Nothing was written."""
+    """The store has refused a request, because it may have lost writes or has no cluster record.
+
+    Nothing was written.
+    """
 
     view: View
 
@@ -192,7 +205,10 @@ class Stale(Struct, frozen=True):
 
 
 class Unmoved(Struct, frozen=True):
-    """Nothing was written, because a document must first be moved to its new partition."""
+    """Nothing was written, because a document must first be moved to its new partition.
+
+    This happens to a write of shared data while the number of partitions changes.
+    """
 
     change: int  # its index in the request
 
@@ -200,6 +216,7 @@ class Unmoved(Struct, frozen=True):
 class Scattered(Struct, frozen=True):
     """Nothing was written, because the keys of the changes are in different partitions.
 
+    A write of several documents of shared data is atomic, so they must all be in one partition.
     `keys` has one key from each of these partitions.
     """
 
@@ -207,7 +224,7 @@ class Scattered(Struct, frozen=True):
 
 
 class Fetched(Struct, frozen=True):
-    """The requested documents in the order of their keys, with None for each missing one.
+    """The requested documents of shared data in the order of their keys; None for a missing one.
 
     Attributes:
         expired: The indexes of missing documents that the store still has, because they were
@@ -219,9 +236,10 @@ class Fetched(Struct, frozen=True):
 
 
 class Scanned(Struct, frozen=True):
-    """Some documents of a scan and the next cursor; "0" means that the scan is complete.
+    """The next documents in a scan of a collection of shared data, and the cursor to continue at.
 
-    Documents that exist during the whole scan are returned at least once.
+    The cursor "0" means that the scan is complete. Documents that exist during the whole scan are
+    returned at least once.
     """
 
     cursor: str
@@ -239,7 +257,10 @@ class Imported(Struct, frozen=True):
 
 
 class Removed(Struct, frozen=True):
-    """Moved documents were removed from their old partition; `left` more remain there."""
+    """The reply that documents which were copied to a new partition are gone from the old one.
+
+    `left` is how many documents of the collection remain in the old partition.
+    """
 
     left: int
 
@@ -255,7 +276,10 @@ class Moved(Struct, frozen=True):
 
 
 class Share(Struct, frozen=True):
-    """A batch of documents for a node to convert, from between the cursors `start` and `end`."""
+    """The store's reply with a batch of shared documents for a node to convert to a new format.
+
+    The batch lies between the cursors `start` and `end` of a scan of their collection.
+    """
 
     start: str
     end: str
@@ -263,7 +287,7 @@ class Share(Struct, frozen=True):
 
 
 class NoShare(Struct, frozen=True):
-    """The store has no documents for this node to convert now.
+    """The store has no batch of shared documents for this node to convert to a new format now.
 
     Any converted documents that came with the request were written.
 
@@ -287,8 +311,11 @@ class NothingToConvert(Struct, frozen=True):
 class Audited(Struct, frozen=True):
     """The result of scanning some documents of a collection for older formats.
 
+    The master scans the shared data after an upgrade, to prove that all of it is converted.
+
     Attributes:
-        ended: Whether a complete scan has found no document in another format.
+        ended: Whether a complete scan has found no document in any format but the one to convert
+            to.
         older: The number of documents in other formats that this request has found.
     """
 
@@ -297,7 +324,10 @@ class Audited(Struct, frozen=True):
 
 
 class Resolved(Struct, frozen=True):
-    """The number of unconvertible documents that an operator's decision applied to."""
+    """The store's reply to an operator's decision about documents that could not be converted.
+
+    `count` is how many of them were retried, skipped or deleted.
+    """
 
     count: int
 

@@ -25,7 +25,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class ReadRecord(Struct, frozen=True):
-    """Read only the cluster record, as a node does after subscribing to the store's broadcasts."""
+    """Read only the cluster record, which has the cluster's versions, master and rollout."""
 
 
 class ReadSnapshot(Struct, frozen=True):
@@ -37,13 +37,16 @@ class ReadSnapshot(Struct, frozen=True):
 
 
 class ReadMember(Struct, frozen=True):
-    """Read the cluster record together with the number of one member's registration."""
+    """Read the cluster record together with the number of one member's registration.
+
+    The answer tells whether that node is still a member, and so may write shared data.
+    """
 
     id: str
 
 
 class FindSeeds(Struct, frozen=True):
-    """Find the gossip addresses of a few other members.
+    """Ask the store for the addresses of a few other members, to ping them directly (gossip).
 
     Attributes:
         id: The node that asks.
@@ -55,7 +58,12 @@ class FindSeeds(Struct, frozen=True):
 
 
 class Init(Struct, frozen=True):
-    """Create the cluster record, unless there is one."""
+    """Create the record of a new cluster in the store, unless there is one.
+
+    `generation` is a random id for the cluster. The cluster chooses its first acting version once
+    `bootstrap_expect` nodes have joined, and `quarantine_ms` have passed. The store may only have
+    been wiped, so that time lets nodes restore the state that they have saved.
+    """
 
     generation: str
     bootstrap_expect: int
@@ -65,7 +73,10 @@ class Init(Struct, frozen=True):
 
 
 class Admit(Struct, frozen=True):
-    """Register a node, or register it again with other versions."""
+    """Ask the store to register a node as a member, or to register it again with other versions.
+
+    The store checks that the node owns its name, and that its versions fit the cluster.
+    """
 
     id: str
     token: str  # new with each start of the process
@@ -137,7 +148,8 @@ class Exclude(Struct, frozen=True):
     Attributes:
         incarnation: The number of the registration to remove. The request does nothing if the node
             has registered again.
-        token, epoch: Prove that the sender is the current master. An operator leaves them empty.
+        token, epoch: The token of the master's lock and the master's number, which prove that the
+            sender is the current master. An operator leaves them empty.
         lease_until_ms: The end of the lease as the master knows it. The member stays if it has
             renewed its lease since.
     """
@@ -184,7 +196,7 @@ class SetRollout(Struct, frozen=True):
     Attributes:
         revision: The revision of the cluster record that the decision was made from.
         rollout: The new state of the rollout.
-        kind, by, reason: The entry for the history.
+        kind, by, reason: The kind of change, its author and its reason, for the cluster's history.
     """
 
     revision: int
@@ -195,7 +207,10 @@ class SetRollout(Struct, frozen=True):
 
 
 class SetDowngrade(Struct, frozen=True):
-    """Ask the master for a lower acting version, if the record still has this `revision`."""
+    """Store an operator's request to lower the acting version, for the master to decide.
+
+    The store does so only if the cluster record still has this `revision`.
+    """
 
     revision: int
     downgrade: Downgrade
@@ -249,7 +264,8 @@ class TakeSlot(Struct, frozen=True):
 
     Attributes:
         budget: How many members may be down at the same time.
-        token, epoch: Prove that the sender is the current master. An operator leaves them empty.
+        token, epoch: The token of the master's lock and the master's number, which prove that the
+            sender is the current master. An operator leaves them empty.
         revision: The revision of the cluster record that the master decided from.
         others: More members to take down. The permission is granted for all of them, or for none.
     """
@@ -318,11 +334,14 @@ class Claim(Struct, frozen=True):
 class Commit(Struct, frozen=True):
     """Write a master's new cluster record, unless the state has changed since its decision.
 
-    The store itself counts the revision and sets the times.
+    The request carries one decision, such as raising the acting version. `revision` and
+    `members_revision` identify the state that it was made from. The store itself gives the new
+    record its revision and its times.
 
     Attributes:
         inputs: What the decision was made from, as text for the history.
-        repair: Whether this commit marks the store as verified, after it may have lost writes.
+        repair: Whether this write marks the store as trustworthy again, after it may have lost
+            writes.
     """
 
     token: str
@@ -428,7 +447,8 @@ ControlRequest: TypeAlias = (
 class Origin(Struct, frozen=True):
     """Identifies the member that writes shared data, and the acting version that it assumes.
 
-    Every write carries this as a fencing token, and the store refuses an outdated one (R8).
+    Every write carries this as a fencing token: the store refuses the write if the node is no
+    longer that member, or if the acting version has changed (R8).
     """
 
     id: str
@@ -442,7 +462,8 @@ class StoredDocument(Struct, frozen=True):
 
     Attributes:
         format: The version that introduced its format, as text. It is compared for equality only.
-        stamp: Changes with every write of an application. A conversion keeps it.
+        stamp: A number that changes whenever an application writes the document. Converting the
+            document to a newer format does not change it.
         payload: The encoded document.
         expires_at_ms: When it expires, by the store's clock; 0 if it never does.
     """
@@ -492,14 +513,16 @@ class Write(Struct, frozen=True):
 
 
 class Fetch(Struct, frozen=True):
-    """Read documents by key."""
+    """Read documents of one collection of shared data by their keys."""
 
     collection: str
     keys: tuple[str, ...]
 
 
 class Scan(Struct, frozen=True):
-    """Read about `count` documents of a collection from a cursor; "0" is the start.
+    """Read about `count` documents of a collection of shared data, from a cursor on.
+
+    The cursor "0" is the start, and each reply has the next one.
 
     Attributes:
         expired: Whether expired documents are returned, too.
@@ -512,7 +535,7 @@ class Scan(Struct, frozen=True):
 
 
 class Import(Struct, frozen=True):
-    """Copy documents to their new partition, while the number of partitions changes (R39).
+    """Copy documents of shared data to their new partition, while the partitions change (R39).
 
     The partition ignores the copy of any key that it already knows, because its entry may be newer.
 
@@ -527,7 +550,7 @@ class Import(Struct, frozen=True):
 
 
 class Remove(Struct, frozen=True):
-    """Remove documents from their old partition, after they were copied to the new one."""
+    """Remove shared documents from their old partition, after they were copied to the new one."""
 
     collection: str
     keys: tuple[str, ...]
@@ -546,7 +569,7 @@ class MoveDocuments(Struct, frozen=True):
 
 
 class Conversion(Struct, frozen=True):
-    """The result of converting one document: its new payload, or an error."""
+    """The result of converting one shared document to a new format: its payload, or an error."""
 
     key: str
     format: str  # the format and the stamp are those with which the document was read
@@ -556,7 +579,7 @@ class Conversion(Struct, frozen=True):
 
 
 class Convert(Struct, frozen=True):
-    """Write a batch of converted documents, and ask for the next batch (a "share").
+    """Write a batch of shared documents in their new format, and ask for the next batch ("share").
 
     In the same transaction, the store notes how far the conversion has come.
 
@@ -593,7 +616,7 @@ class Audit(Struct, frozen=True):
 
 
 class Resolve(Struct, frozen=True):
-    """Apply an operator's decision about documents that could not be converted.
+    """Apply an operator's decision about shared documents that failed to convert to a new format.
 
     With "" as `key`, it applies to all of them.
 

@@ -11,7 +11,9 @@ from peerupgrade.core.model.notes import samples_note
 
 
 class Check(Struct, frozen=True, kw_only=True):
-    """A number that is measured on an upgraded node, and its bounds.
+    """A number, such as an error rate, that must stay within bounds after a node's upgrade.
+
+    The node measures it during a rollout. A value out of bounds makes the program unhealthy.
 
     Attributes:
         name: The name that operators see.
@@ -46,7 +48,10 @@ class Sample(Struct, frozen=True):
 
 
 def judge(check: Check, samples: Sequence[Sample]) -> tuple[HealthState, str]:
-    """Compare the mean of a check's latest samples with its bounds.
+    """Judge a program's health by whether a measured number is within its bounds.
+
+    `check` has the bounds, and `samples` are the latest measurements, for example of an error rate.
+    Their mean is what is compared.
 
     Returns:
         The resulting health, which is unknown while there are too few samples, and an explanation

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 
 class Parked(Struct, frozen=True):
-    """A document that could not be converted. It stays in its old format."""
+    """A document of shared data that could not be converted, and so stays in its old format."""
 
     format: str
     error: str
@@ -19,6 +19,9 @@ class Parked(Struct, frozen=True):
 
 class CollectionView(Struct, frozen=True):
     """The store's counters for one collection of shared data, without the documents themselves.
+
+    A collection is a named set of documents. After an upgrade, the nodes convert them to the
+    formats of the new acting version.
 
     Attributes:
         counts: The number of documents in each format.
@@ -38,7 +41,10 @@ class CollectionView(Struct, frozen=True):
 
 
 def merged(parts: Sequence[CollectionView]) -> CollectionView:
-    """Add up the counters that the partitions keep for their parts of one collection."""
+    """Add up the document counters of a collection whose data is split over several partitions.
+
+    Each of the `parts` has the counters of one partition. The result has those of the whole.
+    """
     if len(parts) == 1:
         return parts[0]
     counts = Counter[str]()

@@ -6,7 +6,7 @@ from peerupgrade.wording.described import Described
 
 
 class EventName(Described):
-    """The name of an event that a node reports, together with its meaning."""
+    """The name and meaning of an event that a node writes to its log and its event stream."""
 
     # This node
     ADMITTED = "admitted", "The store has admitted this node."

@@ -164,8 +164,8 @@ def record_without_turns(snapshot: Snapshot) -> ClusterRecord: ...
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
     """Return the cluster record without the fields that change at every step of a rollout.
 
-    These are the record's revision and the progress of node upgrades. The rest rarely changes, so
-    results that are cached for this reduced record stay valid longer.
+    These are the record's revision number and the progress of node upgrades ("turns"). The rest
+    rarely changes, so results that are cached for this reduced record stay valid longer.
     """
     return _record_without_turns(snapshot)
 
@@ -182,7 +182,7 @@ def _record_without_turns(snapshot: Snapshot) -> ClusterRecord:
 
 
 def by_membership(snapshot: Snapshot) -> Mapping[MembershipState, frozenset[str]]:
-    """Return the names of the members in each membership state."""
+    """Return the names of the members, grouped by whether they serve, stand by or are away."""
     return grouped(snapshot, _membership)
 
 

@@ -21,8 +21,8 @@ class Freeze(Struct, frozen=True):
     """A period in which no rollout takes a node down, and the acting version does not rise.
 
     Attributes:
-        period: The dates as the operator gave them (see `core/calendar/dates.py`). This text
-            identifies the freeze.
+        period: The dates in normal form, such as `2026-12-20..2027-01-04 UTC`. This text identifies
+            the freeze.
         begins_at_ms, ends_at_ms: The same period on the store's clock.
     """
 

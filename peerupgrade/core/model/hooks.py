@@ -20,11 +20,11 @@ class HookPhase(StrEnum):
 
     @property
     def command(self) -> str:
-        """The key under which an agent reports that it has a once-per-upgrade command to run.
+        """The key, such as "before_command", by which an agent reports a command for this phase.
 
-        There is one key for each phase: before the acting version rises, and after. Such a command
-        runs once for the cluster in every upgrade, whereas the hook functions of an embedded
-        program belong to particular versions.
+        The phase is either before the acting version rises, or after. Such a command runs once for
+        the cluster in every upgrade, whereas the hook functions of an embedded program belong to
+        particular versions.
         """
         return f"{self}_command"
 
@@ -37,7 +37,8 @@ class HookState(Struct, frozen=True):
     """The progress of a hook, a function such as a migration that runs once for the cluster.
 
     Attributes:
-        phase, version: When and for which version the hook runs.
+        phase, version: Whether the hook runs before or after the acting version rises, and for
+            which version.
         checkpoint: Where the hook continues, as JSON that only the hook understands.
         done, total: The progress, in units that the hook chooses. A total of 0 means unknown.
         finished: Whether the hook has succeeded, after which it never runs again.
@@ -59,7 +60,10 @@ class HookState(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The key under which the hook's progress is stored: its phase, version and name."""
+        """The key under which the store keeps this progress: the hook's phase, version and name.
+
+        A hook is a function, such as a migration, that runs once for the cluster.
+        """
         return f"{self.phase} {self.version.key} {self.name}"
 
     @property

@@ -25,7 +25,7 @@ class MembershipState(StrEnum):
 
 
 class HealthState(StrEnum):
-    """Health of a member's program."""
+    """Whether a member's program is healthy, unhealthy, or not yet known to be either."""
 
     UNKNOWN = "unknown"  # not determined yet
     HEALTHY = "healthy"
@@ -33,10 +33,11 @@ class HealthState(StrEnum):
 
 
 class Health(Struct, frozen=True):
-    """Health of a member's program.
+    """The health of a member's program, as its node reports it to the store.
 
     Attributes:
-        state: The worst result of its probes, its uptime and its checks.
+        state: The worst result of the program's health probes, its uptime, and the measurements
+            (such as an error rate) that follow its upgrade.
         note: Why the program is not healthy.
         required: Whether the acting version may rise only while the program is healthy (R33).
         restarts: The number of unexpected exits since its agent was started.
@@ -107,7 +108,7 @@ class Member(Struct, frozen=True):
 
     @property
     def obstacle(self) -> SwitchObstacle | None:
-        """The reason that the member gives for not confirming the acting version, if any."""
+        """Why the member has not switched to the acting version; None if it gives no reason."""
         failure = read_failure(self.failure)
         return None if failure is None else failure.obstacle
 
@@ -153,7 +154,11 @@ def rollout_of(owner: str) -> str:
 
 
 class Slot(Struct, frozen=True):
-    """Permission to take one member down, until it is returned (R29)."""
+    """Permission to take one member down, until it is returned (R29).
+
+    A rollout or an operator's script takes a slot from the store first. That is how the store
+    limits the number of members that are down at the same time.
+    """
 
     id: str
     by: str

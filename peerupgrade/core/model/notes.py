@@ -14,9 +14,11 @@ from msgspec import Struct
 
 
 class SwitchObstacle(Enum):
-    """What keeps a member from confirming the acting version.
+    """The kind of problem that keeps a member from finishing its switch to the acting version.
 
-    Each value is the prefix of the text that is stored in `Member.failure`.
+    An operation of the previous version still runs, a database schema change came too early, or a
+    callback of the program has failed. Each value is the prefix of the text that is stored in
+    `Member.failure`.
     """
 
     RUNNING_OPERATION = "waits for "  # a guarded operation of the previous version
@@ -48,7 +50,11 @@ def read_failure(text: str) -> SwitchFailure | None:
 
 
 class HealthWait(Enum):
-    """A harmless reason why the health of a program is reported as unknown."""
+    """A harmless reason why the health of a program is reported as unknown.
+
+    Either a measurement needs more samples, or the program has yet to run for the time that is
+    required before the acting version rises.
+    """
 
     SAMPLES = auto()  # a check measures without errors, but needs more samples
     BAKE = auto()  # the program is healthy, and holds back a master that knows no bake time
@@ -59,9 +65,10 @@ _SAMPLES = " samples"
 
 
 def samples_note(check: str, taken: int, needed: int, error: str) -> str:
-    """Return the health note for a check that has too few samples so far.
+    """Return the text that says a program's health is unknown for lack of measurements.
 
-    `error` says why its last measurement failed, if it did.
+    An example is "error_rate has 3 of 10 samples", where `check` names the measured number. `error`
+    says why the last measurement failed, if it did.
     """
     note = f"{check} has {taken} of {needed}{_SAMPLES}"
     return f"{note} ({error})" if error else note

@@ -22,8 +22,9 @@ class Layout(Struct, frozen=True):
     """How the shared data is divided into partitions, each of which can be on its own server.
 
     Attributes:
-        number: Grows with each change, so that no two layouts use the same keys.
-        partitions: The number of partitions. If the first layout has just one, the data is in the
+        number: Grows with each change, so that no two divisions of the data use the same keys in a
+            server.
+        partitions: The number of partitions. If it is 1 and has never changed, the data is in the
             cluster's own store.
         generation: The id of the cluster that owns the partitions. It is "" until the number of
             partitions first changes, so that a cluster that forms anew finds the same data.
@@ -74,12 +75,12 @@ def partition_of(key: str, partitions: int) -> int:
 
 
 def part_name(collection: str, partition: int) -> str:
-    """Return the name under which one partition's share of a collection is tracked."""
+    """Return the name, such as "users 3", for one partition's piece of a collection."""
     return f"{collection}{_SEPARATOR}{partition}"
 
 
 def split_part_name(name: str) -> tuple[str, int | None]:
-    """Split the name of a collection's part into the collection and the partition number.
+    """Split a name such as "users 3" into a collection of shared data and a partition number.
 
     The number is None if the collection is not partitioned.
     """

@@ -42,7 +42,7 @@ class CompletedUpgrade(Struct, frozen=True):
 
     @property
     def duration_s(self) -> float:
-        """Seconds from the first newer installed version to the completion."""
+        """The seconds from when the first member had the new release until the upgrade ended."""
         return (self.ended_at_ms - self.started_at_ms) / 1000
 
 
@@ -52,8 +52,8 @@ class Downgrade(Struct, frozen=True):
     Attributes:
         version: The acting version to return to.
         by, reason, at_ms: The author, reason and time of the request.
-        formats: The document formats that the older version can read. Only formats that are in use
-            or known to a member are listed.
+        formats: The formats of shared data that the older version can read. Only formats that are
+            in use or known to a member are listed.
         formats_enforced: Whether writes in other formats are refused. The master sets it after it
             has found no document in another format.
         rollout: The rollout that installs the older release. It begins when the acting version is
@@ -77,8 +77,8 @@ class Probation(Struct, frozen=True):
     Attributes:
         version: The next acting version.
         began_at_ms: Its start, by the store's clock.
-        formats: The formats that are newer than the acting version. No document may be written in
-            them.
+        formats: The formats of shared data that are newer than the acting version. No document may
+            be written in them.
         is_over: Whether its time has passed, so that the raise continues.
     """
 
@@ -91,6 +91,7 @@ class Probation(Struct, frozen=True):
 class Bake(Struct, frozen=True):
     """The waiting time in which all members must run the next version before it is activated.
 
+    Until it is over, the acting version does not rise, so the older release can still return.
     `core/raising/bake.py` has the rules.
     """
 
@@ -109,7 +110,7 @@ class Repartition(Struct, frozen=True):
         before, to: The old and the new number of partitions.
         by, reason, at_ms: The author, reason and time of the request.
         revision: The revision of the cluster record that announced the change. Every serving member
-            must acknowledge it first.
+            must acknowledge that revision before any data moves.
     """
 
     before: int
@@ -195,7 +196,11 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def next_id(self) -> str:
-        """The id for a rollout or node upgrade that begins with this record's next change."""
+        """The id for a rollout or node upgrade that begins with this record's next change.
+
+        It has the form "EPOCH.REVISION": the current master's number, and the number that the next
+        change of the record will get.
+        """
         return f"{self.epoch}.{self.revision + 1}"
 
     @property
@@ -250,7 +255,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     def rollout_holds_raise(self) -> bool:
         """True while a rollout keeps the acting version from rising.
 
-        The admission floor, the oldest release that may join, does not rise either.
+        An example is an upgrade that is paused or is being rolled back. The rollout also delays the
+        first step of a rise, which bars older releases from joining.
         """
         return self.rollout is not None and self.rollout.holds_raise
 
@@ -292,9 +298,10 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def layouts(self) -> tuple[Layout, ...]:
-        """The layouts of partitions in which a document can be, the newest first.
+        """The divisions of the shared data into partitions that are in use, the newest first.
 
-        There are two while the number of partitions changes, and otherwise one.
+        There are two while the number of partitions changes, because a document may be in the old
+        partitions or in the new ones. Otherwise there is one.
         """
         change, now = self.repartition, self.data_layout
         if change is None:
@@ -363,7 +370,10 @@ if TYPE_CHECKING:
         data: Version
 
     class RolloutRecord(FormedRecord, frozen=True, kw_only=True):
-        """The record of a cluster with a rollout in progress, which only a formed cluster has."""
+        """The type of a cluster record in which a rollout is in progress.
+
+        It tells the type checker that neither `rollout` nor the acting version is None.
+        """
 
         rollout: Rollout
 
@@ -377,10 +387,10 @@ def has_formed(record: ClusterRecord | None) -> TypeGuard[FormedRecord]:
 
 
 def is_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool:
-    """True if `record` is a later record of the same cluster than `than`, or `than` is None.
+    """True if the cluster record `record` was written after `than`, or if `than` is None.
 
-    A higher revision from an earlier master does not count, because the store has lost that write
-    (R24).
+    Both must belong to one cluster, which is not checked. A record from an earlier master is never
+    newer, even with a higher revision number, because the store has lost that write (R24).
     """
     # mutant: R10, R24b
     return than is None or (record.order > than.order and record.epoch >= than.epoch)

@@ -49,7 +49,7 @@ class TurnProgress(Struct, frozen=True):
     """The progress of a node's upgrade, which the node saves to disk before it acts on it.
 
     Attributes:
-        turn: The id of the `Turn`, the master's order for this upgrade.
+        turn: The id of the master's order for this upgrade.
         version: The version to install.
         before: The version that was installed before.
         step, state: The current step and its state.
@@ -86,7 +86,7 @@ class TurnProgress(Struct, frozen=True):
 
     @property
     def is_over(self) -> bool:
-        """True once this node upgrade has ended, even if the node is still drained."""
+        """True once this node upgrade has ended, even if the node gets no work yet ("drained")."""
         return self.state in (TurnState.ENDED, TurnState.DRAINED)
 
     @property
@@ -311,7 +311,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
                 return f"was upgraded to {installed}"
 
     def turn_of(self, node_id: str) -> Turn | None:
-        """Return the master's order to upgrade this member, if that upgrade is in progress."""
+        """Return the master's order to upgrade this member; None unless that is in progress."""
         return self._turns.get(node_id)
 
     def preparation_of(self, node_id: str) -> Turn | None:
@@ -376,7 +376,8 @@ class EndedRollout(Struct, frozen=True):
     def of(cls, rollout: Rollout, now_ms: int, *, all_left_out: bool) -> EndedRollout:
         """Summarize a rollout that ends now, for the cluster record.
 
-        `all_left_out` says that every member that it was to change was skipped, or has failed.
+        `all_left_out` says that every member that the rollout was to change was skipped, or has
+        failed.
         """
         shared = set(cls.__struct_fields__) & set(Rollout.__struct_fields__)
         kept = {name: getattr(rollout, name) for name in shared}

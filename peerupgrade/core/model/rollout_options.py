@@ -44,7 +44,10 @@ class OnUnhealthy(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Strategy:
-    """The options of a rollout, as they are stored in the cluster record."""
+    """The options of a rollout, such as how many nodes may be down at once and how long it waits.
+
+    This is the form in which the cluster record stores them.
+    """
 
     budget: Annotated[
         int,
@@ -238,6 +241,9 @@ def parse_options(given: Mapping[str, Any]) -> Changes:
 def portable_options(given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate rollout options, and return them in a form that every release can read.
 
+    That means every release of peerupgrade. The values stay as given, except that the start time
+    `not_before` is normalized.
+
     Raises:
         ConfigError: A name is unknown, or a value is invalid.
     """
@@ -246,10 +252,10 @@ def portable_options(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def to_options(strategy: Strategy) -> dict[str, Any]:
-    """Convert a strategy to the options that operators see, with durations in seconds.
+    """Convert a rollout's stored options to those that operators see, with times in seconds.
 
-    `budget_percent` has an entry of its own in the result, although operators enter it as a
-    percentage in `budget`.
+    `budget` is how many nodes may be down at once. If operators gave it as a percentage, the result
+    has that percentage in a separate entry, `budget_percent`.
     """
     options = {}
     for name, value in asdict(strategy).items():

@@ -125,9 +125,10 @@ class Rule(Described):
 
 
 def rule_text(rule: str) -> str:
-    """Explain a rule of refusal in a clause for a message.
+    """Put the reason for a refusal into words, as a clause that can be part of a message.
 
-    A rule that only a newer release knows is named instead.
+    `rule` is the reason's name; "forming" becomes "the cluster has not formed yet". A name that
+    only a newer release of peerupgrade knows is quoted instead of explained.
     """
     for known in Rule:
         if known == rule:

@@ -41,7 +41,8 @@ class Scheme:
         name: `pep440`, `semver`, `calver`, `debian` or `list`.
         releases: For the scheme `list`, in which the user names every version, those versions,
             oldest first.
-        are_changes: Whether the list comes from the setting `changes`, which may be empty.
+        are_changes: Whether the list comes from the setting `changes`, in which a program names its
+            changes instead of numbering its releases. Such a list may be empty.
     """
 
     name: str = "pep440"
@@ -49,7 +50,7 @@ class Scheme:
     are_changes: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
-        """Validate the scheme.
+        """Check that the version scheme has a known name, and that its list of versions is valid.
 
         Raises:
             ConfigError: The name is unknown, or the list is invalid.
@@ -63,7 +64,11 @@ class Scheme:
 
     @cached_property
     def text(self) -> str:
-        """The scheme as the cluster record stores it: its name, then one version per line."""
+        """The scheme as the cluster record stores it: its name, then any listed versions.
+
+        Each is on a line of its own. Only the scheme `list`, in which the user names every version,
+        has versions here.
+        """
         return "".join(f"{line}\n" for line in (self.name, *self.releases))
 
     @cached_property
@@ -122,7 +127,7 @@ class Scheme:
         return version
 
     def parse_supported(self, installed: str, lowest: str) -> tuple[Version, Version]:
-        """Parse the installed and the lowest supported version of a node.
+        """Parse a node's installed version and the oldest one it supports; return both in order.
 
         Raises:
             VersionError: One of them is invalid, or the lowest is above the installed one.

@@ -31,7 +31,10 @@ class Service(Enum):
 
     @property
     def is_confirmed(self) -> bool:
-        """True if the node has confirmed the acting version, even if its program is unwell."""
+        """True if the node has reported that it behaves as the acting version.
+
+        Its program may still be unhealthy, or get no work.
+        """
         match self:
             case Service.AWAY | Service.STANDBY | Service.STARTING | Service.SWITCHING:
                 return False
@@ -56,7 +59,9 @@ def service_of(record: ClusterRecord, member: Member) -> Service:
 def program_service(member: Member) -> Service:
     """Return the condition of a member's program: serving, drained, unhealthy or not proven.
 
-    Whether the member's node is up and has confirmed the acting version is not considered.
+    A drained program gets no work because of an upgrade. "Not proven" means that it is not yet
+    known to be healthy. Whether the member's node is up and has confirmed the acting version is not
+    considered.
     """
     match member.health.state if member.health is not None else HealthState.HEALTHY:
         case HealthState.UNHEALTHY:
@@ -68,7 +73,7 @@ def program_service(member: Member) -> Service:
 
 
 def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
-    """True unless the member has confirmed that it operates at the acting version.
+    """True unless the member is in service and has reported switching to the acting version.
 
     The store limits how many members may be down at once, and counts these members as down; see
     `is_down` in `_prelude.lua`.
@@ -79,7 +84,8 @@ def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
 def is_impaired(record: ClusterRecord, member: Member) -> bool:
     """True if a member has confirmed the acting version, but its program cannot be relied on.
 
-    The program is then unhealthy, not yet known to be healthy, or drained.
+    The program is then unhealthy, not yet known to be healthy, or drained (it gets no work because
+    of an upgrade).
     """
     service = service_of(record, member)
     return service.is_confirmed and service is not Service.SERVING
@@ -105,6 +111,6 @@ def holds_acting_version(member: Member) -> bool:
 
 
 def is_drained(member: Member) -> bool:
-    """True if the member was drained for an upgrade and has not been undrained since."""
+    """True if work was withdrawn from the member for an upgrade, and not yet given back."""
     # mutant: turn undraining
     return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED

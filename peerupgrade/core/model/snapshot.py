@@ -37,7 +37,11 @@ class RefusedCommit(Struct, frozen=True):
 
 
 class Snapshot(Struct, frozen=True, dict=True):
-    """The state of the store at one moment, from which decisions are made."""
+    """The cluster's state in the store at one moment, from which the master makes decisions.
+
+    It has the cluster record, the members, and counters of the shared data, but not the data
+    itself.
+    """
 
     record: ClusterRecord | None
     members: Mapping[str, Member]
@@ -85,7 +89,7 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @property
     def whole_collections(self) -> Mapping[str, CollectionView]:
-        """The counters of each collection, added up over all partitions."""
+        """The document counters of each collection of shared data, summed over all partitions."""
         return {name: merged(list(parts.values())) for name, parts in self.parts.items()}
 
     @property

@@ -45,6 +45,9 @@ class RolloutStage(NamedTuple):
 def parse_stages(text: str) -> tuple[RolloutStage, ...]:
     """Parse the stages of a rollout from text such as `1,10%:1h,50%:30m`.
 
+    Each stage is a number or percentage of upgraded members, optionally with how long they must run
+    before the rollout goes on. Without a time, the rollout waits for an operator.
+
     Raises:
         ConfigError: The text cannot be parsed.
     """
@@ -77,6 +80,9 @@ def _is_above_all(stage: re.Match[str]) -> bool:
 
 def check_stages(text: str) -> str:
     """Validate the stages of a rollout, and return their text in lower case without blanks.
+
+    The text, such as `1,10%:1h`, says after how many upgraded members the rollout waits, and for
+    how long.
 
     Raises:
         ConfigError: The text cannot be parsed.

@@ -11,7 +11,8 @@ _PART_OF: dict[str, str] = {TurnStep.LEAVE: TurnStep.DRAIN, TurnStep.RETURN: Tur
 def shown_step(step: str) -> str:
     """Return the name that people see for a step of a node upgrade.
 
-    The internal steps `leave` and `return` are shown as `drain` and `verify`. The field `step`
-    in JSON and in the store keeps the exact name.
+    Two internal steps are shown as part of the step before them: `leave` (going out of service) as
+    `drain`, and `return` (coming back) as `verify`. The field `step` in JSON and in the store keeps
+    the exact name.
     """
     return _PART_OF.get(step, step)

@@ -76,9 +76,10 @@ class Behaviour(NamedTuple):
     """The versions that determine what a node's program may write and send.
 
     Attributes:
-        version: The version that the node operates at.
-        provisional: The next version while it is on probation, and otherwise None. The program may
-            then use those new features that store nothing, so that they can still be taken back.
+        version: The version that the program behaves as, normally the acting version.
+        provisional: The next version during a trial period before the acting version rises
+            ("probation"), and otherwise None. The program may then use those new features that
+            store nothing, so that they can still be taken back.
     """
 
     version: Version

@@ -20,7 +20,7 @@ class PlannedNode(Struct, frozen=True):
     """One member in the plan of an upgrade.
 
     Attributes:
-        is_reachable: False if its lease has ended or gossip cannot reach it.
+        is_reachable: False if its lease has ended or it does not answer other nodes' pings.
         is_master: Whether it is master now.
         hands_over: Whether it passes the role of master to another node before it is taken down.
         slot_by: Who holds its slot, the permission to take it down; "" if nobody does.
@@ -36,7 +36,10 @@ class PlannedNode(Struct, frozen=True):
 
 
 class Zone(Struct, frozen=True):
-    """The capacity of a zone in a plan: its members, how many serve, and how many may be down."""
+    """The capacity of a zone in a plan: its members, how many serve, and how many may be down.
+
+    A zone is a group of nodes that operators have named, such as a data centre.
+    """
 
     name: str
     members: int
@@ -62,7 +65,8 @@ def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]
 def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[list[PlannedNode]]:
     """Group the nodes of a planned rollout that may be down at the same time.
 
-    Successive batches can overlap, unless a batch waits for all earlier ones.
+    `batches` are the sets of nodes that the rollout takes down together, in order. Successive
+    batches can overlap, and so form one group, unless a batch waits for all earlier ones.
     """
     by_name, groups = {node.member.id: node for node in nodes}, list[list[PlannedNode]]()
     for batch in batches:
@@ -95,8 +99,9 @@ def capacity_warnings(
 ) -> tuple[str, ...]:
     """Return a warning if a planned rollout would leave too few nodes serving.
 
-    Each of the `groups` has nodes whose upgrades may overlap. `budget` is the rollout's limit on
-    nodes that are down at the same time.
+    That is so if no node would serve, or if several would be down and fewer than half would be
+    left. Otherwise the result is empty. Each of the `groups` has nodes whose upgrades may overlap.
+    `budget` is the rollout's limit on nodes that are down at the same time.
     """
     losses = ([node.member.id for node in group if node.serves][:budget] for group in groups)
     serving, down = sum(node.serves for node in nodes), max(losses, key=len, default=[])

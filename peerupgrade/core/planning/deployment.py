@@ -12,11 +12,11 @@ from peerupgrade.errors import RefusedError
 
 
 class Deployment(Struct, frozen=True):
-    """What would happen to a node with a given version now.
+    """The prediction of whether a node with a given version could join the cluster now.
 
     Attributes:
-        newcomer: The admission of a new node.
-        member: The admission of a member that is upgraded to the version.
+        newcomer: Whether a new node would be admitted, and in which state.
+        member: The same for a member that is upgraded to the version.
         refusal: The error for a new node; None if it would be admitted.
     """
 
@@ -31,7 +31,11 @@ class Deployment(Struct, frozen=True):
 
 
 def can_deploy(snapshot: Snapshot, installed: Version, lowest: Version) -> Deployment:
-    """Predict whether a node with these versions would be admitted now, without joining."""
+    """Predict whether a node with these versions would be admitted now, without joining.
+
+    `lowest` is the oldest version that the node's release supports. The result answers both for a
+    new node and for a member that gets this release.
+    """
     record = snapshot.record
     if record is not None and not snapshot.verified:
         refusal = unverified_error()

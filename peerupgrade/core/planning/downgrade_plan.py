@@ -13,12 +13,12 @@ from peerupgrade.core.rollout.downgrade import StartDowngrade, new_downgrade, ro
 
 
 class DowngradePlan(Struct, frozen=True):
-    """What a downgrade with its rollout would do.
+    """The prediction of what returning the cluster to an older release would do.
 
     Attributes:
         obstacles: Everything that forbids the downgrade.
         order: The members that get the older version, first to last.
-        warnings: The safeguards that are missing.
+        warnings: Warnings about missing safeguards, such as health checks.
     """
 
     obstacles: tuple[Obstacle, ...]
@@ -27,11 +27,13 @@ class DowngradePlan(Struct, frozen=True):
 
 
 def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan:
-    """Work out what a downgrade with its rollout would do, without changing anything.
+    """Predict what installing an older release on the members would do, and what forbids it.
+
+    Nothing is changed.
 
     Raises:
-        RefusedError: An option would have no effect.
-        UnknownMemberError: A name in `skip` is unknown.
+        RefusedError: One of the command's options would have no effect.
+        UnknownMemberError: The command asks to skip a node that is not a member.
     """
     obstacles = tuple(rollout_obstacles(snapshot, command))
     if not is_formed(snapshot):

@@ -80,9 +80,10 @@ def refusal_blockers(
 ) -> list[Blocker]:
     """Return a blocker if the cluster would refuse members with the planned version.
 
-    `waits` says whether there are any members to upgrade. If there are none, a blocker is returned
-    only for a version that is too old. `intermediate` describes a version that the cluster must
-    reach first, for the remedy.
+    A blocker is a reason why an upgrade cannot finish; the list is empty if there is none. `lowest`
+    is the oldest version that the planned release supports. `waits` says whether there are any
+    members to upgrade. If there are none, a blocker is returned only for a version that is too old.
+    `intermediate` describes a version that the cluster must reach first, for the remedy.
     """
     rule = decide_admission(record, version, lowest, is_member=True).rule
     too_old = rule in (Rule.INSTALLED_BELOW_ACTING, Rule.INSTALLED_BELOW_FLOOR)
@@ -122,7 +123,10 @@ def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iter
 
 
 def command_fails(node: str, problem: str, remedy: str) -> Blocker:
-    """Return the blocker for a command that a node cannot run in its upgrade."""
+    """Return the blocker that says a planned upgrade would fail on a node, and why.
+
+    `problem` describes an upgrade command, such as install, that the node cannot run.
+    """
     evidence = f"the upgrade would fail on {node}: {problem}"
     return Blocker(rollout_reasons.step_failed.code, node, 0, evidence, remedy)
 

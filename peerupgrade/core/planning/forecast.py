@@ -117,7 +117,10 @@ def _all_up(snapshot: FormedSnapshot) -> FormedSnapshot:
 
 
 def _upgraded(snapshot: RolloutSnapshot, rollout: Rollout, names: Sequence[str]) -> RolloutSnapshot:
-    """Return a copy of the snapshot in which the rollout has upgraded these members."""
+    """Return a copy of the snapshot in which the rollout has upgraded these members.
+
+    The upgrade is only simulated, for the forecast of a rollout.
+    """
     members, turn, version = dict(snapshot.members), f"{rollout.id}.1", rollout.version
     for name in names:
         progress = TurnProgress(turn, version, members[name].installed, state=TurnState.ENDED)

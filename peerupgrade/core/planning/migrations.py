@@ -34,11 +34,11 @@ class PlannedHooks(Struct, frozen=True):
 
 
 class PlannedConversion(Struct, frozen=True):
-    """The conversion of one collection that a planned upgrade would cause.
+    """The conversion of a collection of shared data to new formats in a planned upgrade.
 
     Attributes:
-        progress: The progress towards the formats of the planned version. Its target is "" if no
-            member knows them.
+        progress: The progress towards the formats of the planned version. The format to convert to
+            is "" if no member knows them.
         estimated_s: The estimated duration; None if it is unknown.
         rehearsal: The result of a trial conversion of a sample; None if there was none.
     """
@@ -74,7 +74,10 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
 
 
 def planned_conversions(snapshot: Snapshot, request: PlanRequest) -> tuple[PlannedConversion, ...]:
-    """Return the conversion that a planned upgrade causes in each non-empty collection."""
+    """Predict how a planned upgrade would convert the shared data, and how long that would take.
+
+    The result has one entry for each collection that has documents.
+    """
     rehearsed = {rehearsal.collection: rehearsal for rehearsal in request.rehearsals}
     conversions = []
     for collection in conversion_progress_to(snapshot, request.version, snapshot.now_ms):

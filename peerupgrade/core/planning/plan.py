@@ -44,7 +44,8 @@ class Plan(Struct, frozen=True):
             Both are None before the cluster has formed.
         intermediate: A version that the cluster must reach first, if there is one.
         order: The members to upgrade, first to last.
-        batches: The same members in batches; empty without a cluster or without members to upgrade.
+        batches: The same members in the groups that are taken down together; empty without a
+            cluster or without members to upgrade.
         opens_at_ms: When the first batch may begin; None if there is none.
         turn_s: The average duration of a node upgrade in the last rollout; None if there was none.
         lasts_s: The estimated duration including the wait before the acting version rises, without
@@ -52,14 +53,15 @@ class Plan(Struct, frozen=True):
             themselves. None if there is no batch.
         done: The members that have the version or a newer one.
         skipped: The members that would be left out.
-        zones: The capacity of each zone, sorted by name.
+        zones: How many members each zone has, and how many serve or may be down, sorted by name.
         hold: An operator's order that keeps the acting version from rising, if there is one.
         steps: The run-once functions, such as migrations, that would run, as far as members have
             announced them.
-        conversions: The conversion of each collection that has documents.
+        conversions: The conversion to new formats of each non-empty collection of shared data.
         current_blockers: What blocks the upgrade in progress.
         blockers: What would block the planned upgrade.
-        warnings: The safeguards that are missing.
+        warnings: Warnings about missing safeguards, such as health checks, or too few serving
+            nodes.
     """
 
     version: Version
@@ -93,7 +95,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     """Work out what an upgrade would do and what would block it, without changing anything.
 
     Raises:
-        UnknownMemberError: A name in `skip` is unknown.
+        UnknownMemberError: The request asks to skip a node that is not a member.
     """
     record, version, strategy = snapshot.record, request.version, request.strategy
     announced = (

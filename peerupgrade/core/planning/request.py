@@ -20,7 +20,7 @@ class PlanRequest(Struct, frozen=True):
             the members that have the release.
         skip: The members to leave out.
         current_blockers: What blocks the upgrade in progress.
-        unreachable: The members that gossip cannot reach.
+        unreachable: The members that do not answer other nodes' pings.
         rehearsals: The results of trial conversions of shared data.
         failing: The blockers for upgrade commands, such as install, that the planning node cannot
             run.
