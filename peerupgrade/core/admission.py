@@ -22,8 +22,9 @@ class Admission(Struct, frozen=True):
     """Whether a node with certain versions may join the cluster, and in which state.
 
     Attributes:
-        rule: The rule that prevents the node from serving; "" if none does.
-        membership: The state in which it is admitted; None if it is refused.
+        rule: The name of the reason why the node may not serve; "" if it may.
+        membership: Whether it is admitted to serve, or only to wait on standby; None if it is
+            refused.
     """
 
     rule: str
@@ -39,7 +40,8 @@ def decide_admission(
         record: The cluster record; None if the first node has yet to create it.
         installed: The version that is installed on the node.
         lowest: The lowest version that the node supports.
-        is_member: Whether the node is already a member, and only its versions have changed.
+        is_member: Whether the node is already a member, and only its versions have changed. A
+            member is never refused, but must wait on standby if they do not fit.
     """
     rule = _violated_rule(record, installed, lowest)
     if not rule:

@@ -88,7 +88,11 @@ _GOSSIP_READ_S = 1.0  # minimum time between reads of the store that gossip caus
 
 
 class MastershipConfig(Struct, frozen=True):
-    """The settings for electing the master: the number of lock servers and the lock's lifetime."""
+    """The settings for electing the master: the number of lock servers and the lock's lifetime.
+
+    The master is the node that holds an expiring lock on a majority of these servers, one of which
+    is the store.
+    """
 
     servers: int = 1
     ttl_s: float = 3.0
@@ -98,7 +102,9 @@ class MastershipConfig(Struct, frozen=True):
 class NodeCore:
     """All logic of one node, as a state machine that turns inputs into effects.
 
-    Its public attributes may be read, but not written.
+    Inputs are events such as a reply of the store or a fired timer. Effects are actions for the
+    caller to carry out, such as sending a request or saving to disk. The node's public attributes
+    may be read, but not written.
     """
 
     config: NodeConfig
@@ -146,9 +152,10 @@ class NodeCore:
             self.judgement.others = self._nodes_of_other_releases
 
     def handle(self, now: float, event: Input) -> list[Effect]:
-        """Handle one input, and return the effects in the order in which to carry them out.
+        """Handle one event, such as a reply or a timer, and return the actions to carry out.
 
-        `now` is the node's clock in seconds, which never decreases.
+        The caller must carry them out in order. `now` is the node's clock in seconds, which never
+        decreases.
         """
         self.membership.now_s = now
         self.membership.epoch_seen = self.mastership.epoch_known
@@ -240,7 +247,7 @@ class NodeCore:
 
     @property
     def _is_fenced(self) -> bool:
-        """True if a newer master has taken over, so the store refuses this one's commits."""
+        """True if a newer master has taken over, so the store refuses this one's writes."""
         view, epoch = self.membership.view, self.mastership.epoch
         if not epoch:
             return False
@@ -423,7 +430,11 @@ class NodeCore:
     def _member_removed(
         self, now: float, broadcast: MemberExcluded | MemberReplaced
     ) -> list[Effect]:
-        """Handle the broadcast that a member was excluded, or replaced by a newer process."""
+        """Handle the broadcast that a member was excluded, or replaced by a newer process.
+
+        If that member is this node, it stops operating after an exclusion. After a replacement, it
+        asks the store whether it is still registered.
+        """
         node_id, incarnation = broadcast.id, broadcast.incarnation
         if isinstance(broadcast, MemberReplaced):
             return self.membership.receive_replacement(now, node_id, incarnation)
@@ -477,9 +488,10 @@ class NodeCore:
                 assert_never(timer)
 
     def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
-        """Tell the gossip component when this node's state or its cluster record has changed.
+        """Pass changes of this node's state or cluster record on to its gossip.
 
-        Gossip spreads both directly from node to node, without the store.
+        Gossip spreads both directly from node to node, without the store. If the node has stopped,
+        gossip tells the other nodes so.
         """
         membership = self.membership
         if not membership.registered:

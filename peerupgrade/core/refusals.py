@@ -24,7 +24,8 @@ def refusal_error(
 ) -> RefusedError:
     """Turn the store's refusal of a node's request into an error with a remedy.
 
-    `installed`, `lowest` and `scheme` are the node's versions and the text of its version scheme.
+    `installed` is the node's version, and `lowest` is the oldest that it supports. `scheme` is the
+    text of its version scheme, the rule by which it orders versions. They appear in the message.
     """
     rule, record = refused.rule, refused.view.record
     if rule in VERSION_RULES:
@@ -161,6 +162,8 @@ def _message(refused: Refused, node_id: str) -> tuple[str, str]:
 def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
     """Return message and remedy for a node whose version scheme differs from the cluster's.
 
+    A version scheme is the rule by which versions are parsed and ordered.
+
     Args:
         outcome: The beginning of the message, such as "node 'n1' is not admitted".
         own: The text of the node's scheme.
@@ -195,7 +198,7 @@ def version_message(
     """Return message and remedy for a node whose versions are refused.
 
     Args:
-        rule: One of `VERSION_RULES`.
+        rule: The name of the reason for the refusal, such as "installed_below_acting".
         record: The cluster record to which the rule was applied.
         node: The subject of the message, such as "a new node".
         installed: The version installed on the node.

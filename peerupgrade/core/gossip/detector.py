@@ -58,10 +58,10 @@ class _Probe:
 
 @dataclass(slots=True)
 class Detector:
-    """The failure detector: pings other nodes, and tracks those that are suspected.
+    """The failure detector: pings other nodes, and tracks those suspected of having failed.
 
     Attributes:
-        interval_s: The time from one probe to the next.
+        interval_s: The time from one ping to the next.
         slowness: 0 in normal operation. Higher values make this node wait longer for answers,
             because it may be slow itself. The Lifeguard paper calls this the local health
             multiplier.
@@ -88,7 +88,7 @@ class Detector:
 
     @property
     def due_s(self) -> float | None:
-        """When the detector's next action is due; None before it has begun."""
+        """When to ping or to suspect a node next, on this node's clock; None before the start."""
         return self._due_s
 
     def begin(self, now: float) -> None:
@@ -96,11 +96,12 @@ class Detector:
         self._due_s = now + self.rng.uniform(0.0, self.interval_s)
 
     def next_action(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
-        """Decide which node to ping or to suspect, now that the probe timer has fired.
+        """Decide which node to ping, or to suspect of having failed, now that the timer has fired.
 
         Args:
             now: The time on the node's clock.
-            others: All other nodes that have not failed or left, beginning with the next name.
+            others: All other nodes that have not failed or left, sorted by name as a ring that
+                begins after this node's name.
 
         Returns:
             The target and what to do about it; None if there are no other nodes.
@@ -137,7 +138,7 @@ class Detector:
         self.slowness = max(0, self.slowness - 1)
 
     def packet_received(self, now: float, node_id: str) -> None:
-        """Note that a packet from this node has just arrived."""
+        """Note that a packet from the node `node_id` has just arrived."""
         contact = self.contacts.get(node_id)
         if contact is None:
             self.contacts[node_id] = Contact(now)
@@ -150,7 +151,10 @@ class Detector:
         self._suspects.pop(node_id, None)
 
     def was_suspected(self) -> None:
-        """Wait longer for answers from now on, because other nodes have suspected this one."""
+        """Wait longer for answers to pings, because others have suspected this node of failing.
+
+        That suggests that this node is slow itself, and might wrongly accuse others.
+        """
         self._become_slower()
 
     def _next_probe(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
@@ -191,6 +195,8 @@ class Detector:
         """If this node's own timer is late, drop the current ping and give suspects more time.
 
         The node may have been paused, so answers may have arrived that it has not read yet.
+        Suspects are nodes that have missed a ping, and count as failed unless they soon prove
+        alive.
         """
         if self._due_s is None or now <= self._due_s + _LATE * self.interval_s:  # mutant: slow
             return

@@ -37,7 +37,7 @@ class Discovery:
     _introduced: frozenset[str] = frozenset()  # members unknown at the last comparison
 
     def begin(self, now: float) -> None:
-        """Search for other nodes from now on."""
+        """Start looking for other nodes to ping, so that the store is asked for their addresses."""
         self._is_searching, self._search_not_before_s = True, now
 
     def table_received(self) -> None:
@@ -45,7 +45,11 @@ class Discovery:
         self.is_introduced, self._is_searching = True, False
 
     def request_seeds(self, now: float, node_id: str, rng: Rng) -> list[Effect]:
-        """Ask the store for the addresses of other members, if it is time to."""
+        """Ask the store for the addresses of other members, if it is time to.
+
+        `node_id` is this node's own name. The result is empty if the search for other nodes has
+        ended, or if the last request was only a moment ago.
+        """
         if not self._is_searching or now < self._search_not_before_s:
             return []
         self._search_not_before_s = now + _SEARCH_S
@@ -72,9 +76,10 @@ class Discovery:
     ) -> tuple[dict[str, str], list[Member]]:
         """Find the store's members that are not among the nodes `known` to gossip.
 
-        The result is a pair. First come the gossip addresses of these members, by name. Second come
-        the serving ones among them that were contacted last time, and have not answered. Both are
-        empty if the last search was too recent.
+        Gossip is the nodes' direct pinging of each other. The result is a pair. First come the
+        gossip addresses of these members, by name. Second come the serving ones among them that
+        were contacted last time, and have not answered. Both are empty if the last search was too
+        recent.
 
         A member is ignored if its entry is older than `unverified_since_ms`, when the store was
         last found to have restarted or been replaced. Its address may belong to another cluster.

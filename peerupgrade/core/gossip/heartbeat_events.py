@@ -10,9 +10,10 @@ from peerupgrade.core.model.events import EventName
 
 
 def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
-    """Return the log events for a change of a node's gossiped state.
+    """Return the log events for news about another node, such as that it has failed.
 
-    `before` is None if the node was unknown.
+    `before` and `after` are that node's states as learned from other nodes (gossip). `before` is
+    None if the node was unknown.
     """
     name, installed = after.id, f"installed {after.installed}"
     if before is None:
@@ -27,7 +28,7 @@ def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
 
 
 def installed_events(before: Heartbeat, after: Heartbeat) -> list[Emit]:
-    """Return a log event if a node's gossiped state shows another installed version."""
+    """Return a log event if a node's new state shows another installed version than its last."""
     if after.installed == before.installed:
         return []
     change = f"{after.id}: {after.installed}, was {before.installed}"

@@ -61,12 +61,12 @@ _FORGET_S = 60.0  # until a node that has left is forgotten
 
 
 class GossipConfig(Struct, frozen=True):
-    """Gossip settings of a node.
+    """The settings for a node's gossip, the pings and news that nodes send each other directly.
 
     Attributes:
         address: The `host:port` at which the node is reached; "" if it does not gossip.
         join: The addresses of other nodes to try, in addition to those from the store.
-        interval_s: The time from one probe to the next. All other times depend on it.
+        interval_s: The time from one ping to the next. All other times depend on it.
     """
 
     address: str = ""
@@ -78,7 +78,8 @@ class GossipConfig(Struct, frozen=True):
 class Gossip:
     """The gossip of one node: exchanges packets with others to learn who is reachable.
 
-    `me` is the node's own heartbeat, or None before it was first admitted.
+    It pings other nodes, and passes on their states and new cluster records. `me` is the state that
+    the node publishes about itself, or None before the store has first admitted it.
     """
 
     config: GossipConfig
@@ -164,7 +165,7 @@ class Gossip:
         return self._surpass(now, later) if later.incarnation > self.me.incarnation else []
 
     def leave(self, now: float) -> list[Effect]:
-        """Tell the other nodes that this one is stopping, and end its gossip."""
+        """Tell the other nodes directly that this one is stopping, and stop pinging them."""
         if self.me is None or self.me.condition is Condition.LEFT:
             return []
         self.me = replace(self.me, number=self.me.number + 1, condition=Condition.LEFT)
@@ -229,11 +230,18 @@ class Gossip:
         return self._wait_if_heard(due_s) or [self.timers.set(Timer.RECORD_RELAY, due_s)]
 
     def record_received(self, record: ClusterRecord) -> None:
-        """Note that this node has received a cluster record through the store's broadcast."""
+        """Note that this node has received a cluster record through the store's broadcast.
+
+        The broadcast evidently works, so a master waits longer before it also sends that record
+        directly to other nodes.
+        """
         self._heard = record.order
 
     def broadcast_record(self, now: float) -> list[Effect]:
-        """Send the master's new cluster record by gossip, in case publish/subscribe lost it."""
+        """Send the master's new cluster record straight to nodes, in case the broadcast failed.
+
+        If this node has itself received the store's broadcast, the sending is postponed once.
+        """
         waits = self._wait_if_heard(now)
         return waits or self._send_to_parts(relays(self._others), (), self.record)
 
@@ -291,7 +299,11 @@ class Gossip:
         return effects
 
     def replied(self, now: float, reply: Reply) -> list[Effect]:
-        """Start gossiping with the members whose addresses the store has returned."""
+        """Introduce this node to the members whose addresses the store has returned.
+
+        This node sends the states of all nodes that it knows to those addresses, and to the ones in
+        its settings.
+        """
         if self.me is None:
             return []
         return self._introduce(self.discovery.found_addresses(now, reply))
@@ -315,7 +327,10 @@ class Gossip:
         return effects + self._apply_heartbeats(now, map(_assumed, silent), spreads=True)
 
     def probe(self, now: float) -> list[Effect]:
-        """Ping the next node, or suspect one that has not answered, when the probe timer fires."""
+        """Ping the next node, or suspect one that has not answered, when the probe timer fires.
+
+        A suspected node counts as failed unless it soon proves to be alive.
+        """
         effects: list[Effect] = []
         others = self._others
         action = self.detector.next_action(now, others)
@@ -449,7 +464,11 @@ class Gossip:
             self._gone_s[heartbeat.id] = now
 
     def _refute(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Correct false gossip about this node, such as that it has failed, with its true state."""
+        """Correct false gossip about this node, such as that it has failed, with its true state.
+
+        Outdated gossip is ignored. Gossip about a later start under this node's name is only noted,
+        because the store must first say which process is registered.
+        """
         assert self.me is not None
         if heartbeat.incarnation > self.me.incarnation:
             if self._later_start is None or supersedes(heartbeat, self._later_start):
@@ -631,7 +650,10 @@ class Gossip:
 
 
 def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecord | None:
-    """Return the cluster record in a gossip packet, if it is newer than the known one."""
+    """Return the cluster record in a gossip packet, if it is newer than the known one.
+
+    The result is None otherwise, and also if `known` is None or belongs to another cluster.
+    """
     record = packet.record if isinstance(packet, Update | Table) else None
     if record is None or known is None or record.generation != known.generation:
         return None

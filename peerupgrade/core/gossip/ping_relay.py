@@ -28,13 +28,14 @@ class PingRelay:
         return self._last_sequence
 
     def take(self, sequence: int) -> tuple[str, int] | None:
-        """Remove and return who asked for the answered ping: its address and sequence number.
+        """Remove and return the address and ping number of the node that asked for this ping.
 
-        The result is None if the ping is unknown.
+        `sequence` is the number of a ping that this node has sent on that node's behalf, and that
+        was answered. The result is None if the ping is unknown.
         """
         return self._requests.pop(sequence, None)
 
 
 def is_relayed(sequence: int) -> bool:
-    """True if a ping was sent on behalf of another node."""
+    """True if the ping with the number `sequence` was sent on behalf of another node."""
     return sequence > _OWN_SEQUENCE_MAX

@@ -29,7 +29,7 @@ def _order(heartbeat: Heartbeat) -> tuple[int, int, int]:
 
 
 def is_present(heartbeat: Heartbeat) -> bool:
-    """True unless the node has failed or left."""
+    """True unless a node's gossiped state says that it has failed or left."""
     return heartbeat.condition not in _ABSENT
 
 
@@ -95,10 +95,10 @@ class Roster:
         return Roster(dict(self.heartbeats), self.present, self.digest, self.not_alive)
 
     def update(self, heartbeat: Heartbeat) -> bool:
-        """Store a node's heartbeat; return False if it is not newer than the known one.
+        """Store a node's gossiped state; return False if it is not newer than the known one.
 
-        An unknown node that has already failed or left is ignored. Otherwise it would keep
-        returning from nodes that have not forgotten it yet.
+        An unknown node that has already failed or left is ignored. Otherwise other nodes that still
+        remember it would keep bringing it back.
         """
         known = self.heartbeats.get(heartbeat.id)
         if known is None and not is_present(heartbeat):

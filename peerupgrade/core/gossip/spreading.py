@@ -43,7 +43,10 @@ class Queue:
         return Queue(dict(self._copies), self._record, self._record_copies)
 
     def add(self, node_id: str, others: int) -> None:
-        """Queue a node's state for forwarding by gossip; `others` is how many could receive it."""
+        """Queue a node's state for forwarding by gossip; `others` is how many could receive it.
+
+        The state is sent a fixed number of times, or fewer in a cluster with fewer receivers.
+        """
         self._copies[node_id] = min(COPIES, others)
 
     def add_record(self, record: ClusterRecord) -> None:
@@ -57,7 +60,8 @@ class Queue:
             times: The number of nodes that the packet is sent to.
 
         Returns:
-            Ids of the nodes whose heartbeats to include, and the record if it is included, too.
+            The names of the nodes whose states to include, and the cluster record if it is to be
+                included too (otherwise None).
         """
         first = sorted(self._copies, key=self._copies.__getitem__, reverse=True)[:NEWS_MAX]
         self.count_sent(first, times)

@@ -19,7 +19,7 @@ _UNREACHABLE = (Condition.SUSPECT, Condition.FAILED)
 
 
 class Sighting(Struct, frozen=True):
-    """What gossip knows about one node.
+    """What this node knows about one node from the pings and news that nodes exchange (gossip).
 
     Attributes:
         heartbeat: The latest state that was gossiped about the node.
@@ -33,7 +33,9 @@ class Sighting(Struct, frozen=True):
 
 
 class GossipView(Struct, frozen=True):
-    """All nodes that one node knows by gossip, including itself once it was admitted.
+    """One node's view of which nodes are reachable, from their pings and news (gossip).
+
+    It includes the node itself once the store has admitted it.
 
     Attributes:
         observer: The name of the node whose knowledge this is.
@@ -58,14 +60,17 @@ class GossipView(Struct, frozen=True):
         return _ids(self.not_alive, Condition.FAILED)
 
     def is_alive(self, node_id: str) -> bool:
-        """True if a node answers gossip, or did in the last seconds, as during a restart."""
+        """True if a node answers pings, or was heard in the last seconds, as during a restart."""
         if node_id not in self.not_alive:
             return node_id in self.sightings
         last_contact_s = self.sightings[node_id].last_contact_s
         return last_contact_s is not None and last_contact_s < _MOMENT_S
 
     def unreachable_since_ms(self, node_id: str, now_ms: int) -> int:
-        """Return when an unreachable node was last heard; 0 if it is reachable or never heard."""
+        """Return when an unreachable node was last heard; 0 if it is reachable or never heard.
+
+        The result is on the same clock as `now_ms`.
+        """
         if self.not_alive.get(node_id) not in _UNREACHABLE:
             return 0
         last_contact_s = self.sightings[node_id].last_contact_s
@@ -103,14 +108,20 @@ def _ids(not_alive: Mapping[str, Condition], *wanted: Condition) -> frozenset[st
 
 
 def observe(observer: str, gossip: Gossip, now: float) -> GossipView:
-    """Return what the node `observer` knows by gossip; `now` is the time on its own clock."""
+    """Return a read-only view of which nodes answer pings, as the node `observer` sees it.
+
+    `gossip` is the part of that node that does the pinging, and `now` is the time on its own clock.
+    """
     sightings = _Sightings(dict(gossip.roster.heartbeats), dict(gossip.detector.contacts), now)
     return GossipView(observer, gossip.config.address, sightings, gossip.roster.not_alive)
 
 
 @dataclass(frozen=True, slots=True)
 class _Sightings(Mapping[str, Sighting]):
-    """What gossip knows about each node, computed on access because metrics need only a few."""
+    """Each known node's state and last contact, by name.
+
+    Entries are computed on access, because metrics need only a few.
+    """
 
     heartbeats: Mapping[str, Heartbeat]
     contacts: Mapping[str, Contact]

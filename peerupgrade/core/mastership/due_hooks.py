@@ -20,7 +20,11 @@ from peerupgrade.core.raising.blockers import is_raise_blocked
 
 @dataclass(slots=True)
 class DueHooks:
-    """Starts and stops the program's hooks and migrations while this node is master."""
+    """Starts and stops the program's hooks and migrations while this node is master.
+
+    Both are functions that run once for the cluster: either before the acting version rises, or, as
+    migrations, afterwards.
+    """
 
     # The versions for which this node's program has hooks, by phase.
     available: Mapping[str, frozenset[Version]] = field(default_factory=dict)

@@ -54,7 +54,7 @@ _HEARTBEAT_DELAY_S = 0.1
 
 
 def validity_s(ttl_s: float, elapsed_s: float) -> float:
-    """Return how many seconds a lock remains valid after a quorum has granted it.
+    """Return how many seconds the master's lock remains valid after a majority has granted it.
 
     This is the formula of Redlock, which allows for clock drift. `ttl_s` was requested from every
     lock server, and `elapsed_s` counts from before the first request. A result of 0 or less means
@@ -64,22 +64,33 @@ def validity_s(ttl_s: float, elapsed_s: float) -> float:
 
 
 def quorum(servers: int) -> int:
-    """Return how many of the lock servers form a majority."""
+    """Return how many servers must grant a node the lock that makes it master: a majority."""
     return servers // 2 + 1
 
 
 def lock_timeout_s(ttl_s: float) -> float:
-    """Return the timeout for one lock server, short enough not to delay the election much."""
+    """Return how many seconds to wait for one server's answer in the election of the master.
+
+    `ttl_s` is the lifetime of the master's lock. The timeout is a small part of it, so that a
+    silent server does not delay the election much.
+    """
     return min(0.250, ttl_s / 10)
 
 
 def safety_margin_s(ttl_s: float) -> float:
-    """Return how many seconds before its lock expires a master steps down."""
+    """Return how many seconds before its lock expires a master steps down.
+
+    `ttl_s` is the lifetime of the lock by which the master holds its role.
+    """
     return max(0.050, ttl_s * 0.05)
 
 
 class ElectionPhase(StrEnum):
-    """Phase of the election, as seen by one node."""
+    """How far this node is in becoming master.
+
+    It is waiting, asking servers for the master's lock, asking the store to accept it as master, or
+    holding that role.
+    """
 
     WAITING = "waiting"
     ACQUIRING = "acquiring"
@@ -91,7 +102,9 @@ class ElectionPhase(StrEnum):
 class Mastership:
     """One node's part in the election of the master.
 
-    `epoch` is a number that grows with each new master. It is 0 unless this node is the master.
+    The node competes for a lock that expires. It becomes master if a majority of the lock servers,
+    including the store, grant it. It then keeps extending the lock. `epoch` is a number that grows
+    with each new master. It is 0 unless this node is the master.
     """
 
     node_id: str
@@ -122,7 +135,10 @@ class Mastership:
 
     @property
     def round(self) -> int:
-        """The number of the current round of requests to the lock servers."""
+        """The number of this node's latest request to the servers that hold the master's lock.
+
+        Replies carry the number, so that those to earlier requests can be ignored.
+        """
         return self._round
 
     # --- becoming master --------------------------------------------------------------------------
@@ -162,7 +178,11 @@ class Mastership:
         return []
 
     def contend(self, now: float) -> list[Effect]:
-        """Try to become master: request the lock from all servers, with a new token."""
+        """Try to become master: request the lock from all servers, with a new token.
+
+        The lock is the one that makes its holder master, and the token is a random value that
+        identifies this attempt.
+        """
         if self.phase is not ElectionPhase.WAITING or not self.eligible:
             return []
         self.phase = ElectionPhase.ACQUIRING
@@ -218,7 +238,11 @@ class Mastership:
     # --- remaining master -------------------------------------------------------------------------
 
     def extend(self, now: float) -> list[Effect]:
-        """Extend the master's lock on all servers. The store then broadcasts a heartbeat."""
+        """Extend the lock by which this node is master, and schedule the next extension.
+
+        The request goes to all lock servers. The store then broadcasts a heartbeat, which tells the
+        other nodes that the master is alive.
+        """
         if not self.holding:
             return []
         self._started_s = now
@@ -254,9 +278,9 @@ class Mastership:
     def make_way(self, now: float) -> list[Effect]:
         """Hand mastership over, because the upgrade needs another node as master.
 
-        If no other node took over after the last attempt, this node first stays master for the
-        lifetime of one lock. Otherwise the cluster would hardly ever have a master to do the other
-        work, and to notify operators.
+        An example is a master that is next to be upgraded. If no other node took over after the
+        last attempt, this node first stays master for the lifetime of one lock. Otherwise the
+        cluster would hardly ever have a master to do the other work, and to notify operators.
         """
         if now < self._stays_until_s:
             return []

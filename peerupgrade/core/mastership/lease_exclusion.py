@@ -74,7 +74,7 @@ def _due(snapshot: Snapshot, since_ms: int) -> Iterator[tuple[Member, int]]:
 
 
 def with_renewed_lease(snapshot: Snapshot, name: str, lease_until_ms: int) -> Snapshot:
-    """Return the snapshot with the new end of a member's lease."""
+    """Return a copy of the snapshot in which a member's lease ends at `lease_until_ms`."""
     members, known = dict(snapshot.members), snapshot.members.get(name)
     if known is not None:
         members[name] = replace(known, lease_until_ms=lease_until_ms)

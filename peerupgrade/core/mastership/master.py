@@ -138,7 +138,7 @@ class Master:
     _since_ms: int = 0  # the store's clock when it was first read, or after it had jumped
 
     def clone(self, timers: Timers) -> Master:
-        """Return a copy that continues independently."""
+        """Return an independent copy of the master's state that uses `timers`, for tests."""
         clone = copy(self)
         clone.timers = timers
         clone.hooks, clone.conversion = copy(self.hooks), copy(self.conversion)
@@ -179,7 +179,7 @@ class Master:
     # --- inputs -----------------------------------------------------------------------------------
 
     def members_subscribed(self, now: float) -> list[Effect]:
-        """Read the store, because changes of members may have been missed before subscribing."""
+        """Read the store after subscribing to changes of members, in case some were missed."""
         self._subscribed = True
         return self.read_again(now)
 
@@ -373,7 +373,11 @@ class Master:
         return [Emit(EventName.PARTITIONS_CHANGED, changed, sentence)]
 
     def _changed_partitions(self, snapshot: Snapshot) -> list[str]:
-        """Return the partitions of shared data whose server has restarted or was replaced."""
+        """Return the partitions of shared data whose server has restarted or was replaced.
+
+        The result has their numbers as text. The servers are compared with those of earlier
+        snapshots, and remembered for the next call.
+        """
         layout = snapshot.record.layout if snapshot.record is not None else 0
         known = self._partition_servers
         current = {(layout, at): server for at, server in enumerate(snapshot.partitions) if server}
@@ -415,8 +419,8 @@ class Master:
         """Handle the store's reply to a request to take or return slots.
 
         A slot is the permission to take a member down, and `done` says whether the store has
-        carried out the request. The master uses only slots that the store has acknowledged, because
-        no failover loses those (R29).
+        carried out the request. The master takes a member down only under a slot that the store has
+        acknowledged, because no failover loses such a slot (R29).
         """
         assert self.snapshot is not None
         self._own_slots = self._own_slots.difference(request.ids)
@@ -479,13 +483,20 @@ class Master:
     # --- deciding ---------------------------------------------------------------------------------
 
     def store_now_ms(self, now: float) -> int:
-        """Estimate the store's clock from its last reading and this node's own clock."""
+        """Estimate the store's clock from its last reading and this node's own clock.
+
+        `now` is the node's clock in seconds. The result is 0 before the store was first read.
+        """
         if self.snapshot is None:
             return 0
         return self.snapshot.now_ms + int((now - self._read_at_s) * 1000)
 
     def decide(self, now: float) -> list[Effect]:
-        """Make the master's next decision and send it to the store, or wait for a change."""
+        """Make the master's next decision and send it to the store, or wait for a change.
+
+        A decision is a step such as raising the acting version, upgrading the next node, or
+        excluding a member whose lease has ended.
+        """
         self._awaited = None
         if not self.epoch or self._pending is not None or self.fenced:
             return []

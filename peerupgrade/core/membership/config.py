@@ -73,7 +73,10 @@ class NodeConfig(Struct, frozen=True):
 
     @property
     def may_start_unconfirmed(self) -> bool:
-        """True if the node saves its membership to disk, to start while the store is down."""
+        """True if the node notes on disk that it is a member, so it can start without the store.
+
+        The result is false only for a node that is embedded in a program and has a lease.
+        """
         return not (self.has_own_program and self.lease_s)
 
     @property

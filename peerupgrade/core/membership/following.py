@@ -76,7 +76,11 @@ class Following(Knowledge):
     # --- the next request -------------------------------------------------------------------------
 
     def request_next(self, now: float) -> list[Effect]:
-        """Send the next request that keeps the store up to date, unless one is in progress."""
+        """Send the next request that keeps the store up to date, unless one is in progress.
+
+        The request reads the cluster record, registers this node, or reports its state. The result
+        may instead save to disk first or set a timer, and is empty if nothing is due.
+        """
         if self._pending is not None or not self.persisted_state.token or self.disk.blocks_requests:
             return []
         leaves_blindly = self._stop and self.store_failed_s is not None
@@ -154,7 +158,11 @@ class Following(Knowledge):
         return self.disk.save(replace(self.disk.newest, turn_progress=progress))
 
     def saved(self, now: float, state: PersistedState) -> list[Effect]:
-        """Continue after the node's state was saved: switch versions if due, and tell the store."""
+        """Continue after the node's state was saved: switch versions if due, and tell the store.
+
+        `state` is what has reached the disk. Nothing happens if a newer state is being saved by
+        now.
+        """
         if state != self.disk.wanted:
             return []
         effects: list[Effect] = [*record_events(self.persisted_state.record, state.record)]
@@ -167,20 +175,27 @@ class Following(Knowledge):
         return effects + self._adopt_acting_version() + self.request_next(now)
 
     def save_failed(self, now: float, error: str) -> list[Effect]:
-        """Report a disk failure and schedule another attempt."""
+        """Report that the node's state could not be saved to disk, and schedule another attempt."""
         self.failure = f"cannot save its state to disk: {error}"
         retry = self.disk.retry_later(now)
         sentence = explained("This node cannot save its state to disk, and will try again", error)
         return [Emit(EventName.DISK_FAILED, error, sentence), retry, *self.request_next(now)]
 
     def save_known_record(self) -> list[Effect]:
-        """Save the cluster record last read from the store, if it is newer and trustworthy."""
+        """Save the cluster record last read from the store, if it is newer than the one on disk.
+
+        Nothing is saved while the store may have lost writes.
+        """
         view = self.view
         known = view.record if view is not None and view.verified else None
         return self._save_record(known) if known is not None else []
 
     def _save_record(self, record: ClusterRecord) -> list[Effect]:
-        """Save a cluster record to disk if it is newer; it is applied once it is there."""
+        """Save a cluster record to disk if it is newer; it is applied once it is there.
+
+        An exception is a record that only announces a rise of the acting version. That one is first
+        acknowledged to the master, and saved only if the rise takes long.
+        """
         if self.saving:
             self.disk.save_later(record)
             return []
@@ -214,9 +229,10 @@ class Following(Knowledge):
     def _with_record(self, state: PersistedState, record: ClusterRecord) -> PersistedState:
         """Return the node's state to save, with `record` as its cluster record if that is allowed.
 
-        The state is returned unchanged unless the node serves, and the record is newer and comes
-        from the store that confirmed the node. A record must not lower the acting version, except
-        by a downgrade (R10).
+        The state is returned unchanged unless the node serves and the record is newer. The record
+        must also come from a store that has not been checked for lost writes since it last
+        confirmed the node's membership. It must not lower the acting version, except by a downgrade
+        (R10).
         """
         if (
             not self.registration.registered

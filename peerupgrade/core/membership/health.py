@@ -42,7 +42,7 @@ _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
 
 
 class Probing(FormerDataclass, frozen=True):
-    """Settings of the health probes.
+    """Settings of the health probes, the requests or commands that test if a program works.
 
     Attributes:
         interval_s: Seconds from one answer to the next probe.
@@ -66,14 +66,15 @@ class Probing(FormerDataclass, frozen=True):
 
     @property
     def failures_tolerated(self) -> int:
-        """The number of failures among the latest probes that a healthy program may have."""
+        """How many of the last `window` health probes may fail while the program stays healthy."""
         return floor(self.window * (1 - self.ratio) + 1e-9)
 
 
 class Supervision(Struct, frozen=True):
     """The settings for judging a program's health by how long it has been running.
 
-    They apply to a program that the agent runs, and to an application under a framework.
+    They apply to a program that the agent runs, and to an application whose web framework starts
+    the node.
 
     Attributes:
         healthy_after_s: The seconds that the program must run to count as healthy.
@@ -86,7 +87,11 @@ class Supervision(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Prober:
-    """Tracks the health of the program from its probes, its uptime and its checks."""
+    """Decides whether the node's program is healthy, and has changes reported to the store.
+
+    The worst of three results counts: health probes, how long the program has been running, and
+    measurements such as the error rate after an upgrade ("checks").
+    """
 
     probing: Probing | None
     membership: Membership
@@ -110,14 +115,20 @@ class Prober:
 
     @property
     def wait_s(self) -> float | None:
-        """Seconds that the program may take to become healthy; None if it is not monitored."""
+        """Seconds that the program may take to become healthy after its upgrade.
+
+        The result is None if its health is not monitored.
+        """
         sources = [
             source.wait_s for source in (self.probing, self.supervision) if source is not None
         ]
         return max(sources, default=None)
 
     def reset(self) -> list[Effect]:
-        """Forget the results of earlier health probes, because the program was replaced."""
+        """Forget the results of earlier health probes, because the program was replaced.
+
+        The result starts a new probe, if probes are configured.
+        """
         if self.probing is None and self.supervision is None:
             return []
         self._failures = self._successes = self.exits = 0
@@ -137,7 +148,7 @@ class Prober:
     # --- probes -----------------------------------------------------------------------------------
 
     def send_probe(self) -> list[Effect]:
-        """Ask for the next health probe of the program."""
+        """Return the effect that runs the next health probe of the program."""
         self._call += 1
         return [RunProbes(self._call)]
 
@@ -160,6 +171,7 @@ class Prober:
     def _add_answer(self, probing: Probing, *, passed: bool) -> None:
         """Add the result of a probe to the sliding window that detects a flapping program.
 
+        A flapping program is one whose health probes keep alternating between success and failure.
         An outage, however many probes it lasts, counts as one failure. Failures while the program
         is starting do not count.
         """
@@ -266,7 +278,11 @@ class Prober:
         return self._current_health(now).note
 
     def _current_health(self, now: float) -> Health:
-        """Return the program's health: the worst result of its uptime, probes and checks."""
+        """Return the program's health: the worst result of its uptime, probes and checks.
+
+        Probes test whether the program responds. Checks are measurements, such as the error rate,
+        that follow an upgrade.
+        """
         results = [self._program_health(now), self._judged]
         if self.probing is not None:
             results.append((self._probe_state, self._probe_note))

@@ -60,7 +60,9 @@ class NodeState(StrEnum):
 class Knowledge:
     """What a node knows about its own membership.
 
-    The other parts of the node may read its public attributes, but not write them.
+    That includes its state on disk, the store's last reply, its lease, and the version that its
+    program behaves as. The other parts of the node may read its public attributes, but not write
+    them.
     """
 
     config: NodeConfig
@@ -102,7 +104,7 @@ class Knowledge:
 
     @property
     def operating(self) -> Version | None:
-        """The version that this node operates at; None while it does not operate."""
+        """The version that this node's program behaves as; None while the node does not serve."""
         return self.switch.version
 
     @property
@@ -131,7 +133,10 @@ class Knowledge:
 
     @property
     def is_in_upgrade(self) -> bool:
-        """True during the steps of the node's upgrade in which it must not serve (R26)."""
+        """True in the steps of its upgrade in which the node must not serve (R26).
+
+        These include installing the release and restarting the program.
+        """
         progress = self.disk.newest.turn_progress
         return progress is not None and progress.is_out_of_service
 
@@ -221,7 +226,10 @@ class Knowledge:
 
     @property
     def record(self) -> ClusterRecord | None:
-        """The cluster record on the node's disk, or else the one that it read from the store."""
+        """The cluster record on the node's disk, or else the one that it read from the store.
+
+        The result is None if the node knows neither.
+        """
         return self.persisted_state.record or (self.view.record if self.view else None)
 
     @property
@@ -236,10 +244,12 @@ class Knowledge:
     def record_for_gossip(self) -> ClusterRecord | None:
         """The cluster record that this node compares with those of other nodes by gossip.
 
-        A serving member uses the record on its disk. Any other node does not save records, so it
-        uses the newest one that it knows, and thus still learns of newer ones to show to operators.
-        The result is None if there is no record, or if a node that does not serve knows only a
-        record that it cannot trust, such as one from before the store lost writes.
+        Gossip is the packets that nodes send directly to each other; a node with an older record is
+        sent the newer one. A serving member uses the record on its disk. Any other node does not
+        save records, so it uses the newest one that it knows, and thus still learns of newer ones
+        to show to operators. The result is None if there is no record, or if a node that does not
+        serve knows only a record that it cannot trust, such as one from before the store lost
+        writes.
         """
         if self.registration.member_state is MembershipState.SERVING:
             return self.persisted_state.record
@@ -266,11 +276,12 @@ class Knowledge:
         )
 
     def accepts_record(self, record: ClusterRecord) -> bool:
-        """True if a cluster record is from the store as it was when it confirmed this node (R24).
+        """True if this node may use a cluster record without asking the store to confirm it (R24).
 
-        The record must belong to the node's cluster. In addition, the store must not have been
-        checked for lost writes since it last confirmed the node's membership. Such a check follows
-        a restart or failover.
+        The record must belong to the node's cluster, and must not be one that the store may have
+        lost. After a restart or failover, the store is checked for lost writes, and each record
+        names the latest such check. That must be the check under which the store last confirmed
+        this node's membership.
         """
         known = self.record
         return (

@@ -41,7 +41,10 @@ class Lease:
         self.returns_until_s = now + _RETURN_S
 
     def has_lapsed(self, now: float) -> bool:
-        """True once the lease has run out, so that the node must suspend itself."""
+        """True once the node's membership has run out, so that it must stop serving.
+
+        The result is always false for a node without a lease.
+        """
         return bool(self.duration_s) and now >= self.deadline_s
 
     def set_timers(self, now: float) -> list[Effect]:

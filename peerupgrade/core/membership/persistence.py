@@ -54,7 +54,7 @@ class Persistence:
         return not self.failures or not same
 
     def save(self, state: PersistedState) -> list[Effect]:
-        """Begin to write a new state of the node to its disk."""
+        """Note `state` as being saved, and return the effect that writes it to the node's disk."""
         self.wanted = state
         return [Persist(state)]
 
@@ -67,7 +67,10 @@ class Persistence:
             self.next_record = record
 
     def take_next_record(self) -> ClusterRecord | None:
-        """Return and forget the cluster record that arrived while the node was saving to disk."""
+        """Return and forget the cluster record that arrived while the node was saving to disk.
+
+        The result is None if none has arrived.
+        """
         record, self.next_record = self.next_record, None
         return record
 
@@ -77,7 +80,7 @@ class Persistence:
         self.saved, self.wanted, self.failures = self.wanted, None, 0
 
     def retry_later(self, now: float) -> Effect:
-        """Schedule another attempt after a failed save."""
+        """Return the timer for another attempt to save to disk, after a growing pause."""
         self.failures += 1
         low, high = _RETRY_S
         wait_s = min(high, low * 2 ** min(self.failures - 1, 10)) * self.rng.uniform(0.5, 1.0)

@@ -42,12 +42,13 @@ _NOTHING_REPORTED = Reported(MembershipState.STANDBY)
 
 
 class NodeFacts(Struct, frozen=True):
-    """The state of the node that the store should know.
+    """The facts about a node from which its next request to the store is built.
 
     Attributes:
         saved: The state on disk.
-        operating: The version that the node operates at.
-        draining: Whether operations of the previous version or behaviour are still running.
+        operating: The version that its program behaves as; None while the node does not serve.
+        draining: Whether operations that began before its last switch of versions are still
+            running.
         failure: Why the node cannot confirm the acting version, such as an error of a callback.
         health: The health of the program; None if it is not monitored.
         preparation: The progress of its latest step to get a release ready, such as a download.
@@ -80,8 +81,9 @@ class Stray(Struct, frozen=True):
 class Registration:
     """What a node knows about its registration in the store.
 
-    Whenever the store may have lost writes, it is verified against the state that the nodes have
-    saved. Each such verification has an id.
+    A restart or failover of the store can lose writes. The nodes then send the store the state that
+    they have saved on disk, before it is trusted again. This process is a "verification", and each
+    one has an id.
 
     Attributes:
         registered: Whether the store has this process as a member.
@@ -90,9 +92,9 @@ class Registration:
         attached_in: The id of the last verification for which this node sent its saved state.
         confirmed: The id of the latest verification when the store confirmed this registration; -1
             if it has not. The node reports again if the cluster record has another id.
-        refused_at: The cluster record under which a request was refused. The request is not
-            repeated until the record changes.
-        reported: The state that the store has confirmed.
+        refused_at: Identifies the cluster record that the store had when it refused a request. The
+            request is not repeated until the record changes.
+        reported: The node's state as the store last accepted it.
         renew: Whether to send a report even if nothing has changed.
     """
 
@@ -135,9 +137,10 @@ class Registration:
     ) -> bool:
         """Note that the store has admitted the node; return True for a new registration.
 
-        `config` is the node's current configuration, and `incarnation` is the number of the
-        registration on its disk. `in_upgrade` says that the node is in the middle of its upgrade,
-        so it stays out of service although it was admitted (R26).
+        The result is False if the store has only renewed an existing registration, for example with
+        other versions. `config` is the node's current configuration, and `incarnation` is the
+        number of the registration on its disk. `in_upgrade` says that the node is in the middle of
+        its upgrade, so it stays out of service although it was admitted (R26).
         """
         record = reply.view.record
         assert record is not None
@@ -321,7 +324,7 @@ class Registration:
 
 
 def _is_outdated(request: Admit, config: NodeConfig) -> bool:
-    """True if the versions, the address or the labels have changed since the request was sent."""
+    """True if the node's versions, address or labels have changed since it asked to join."""
     sent = (request.installed, request.lowest, request.address, request.labels)
     return sent != (config.installed, config.lowest, config.address, config.labels)
 
@@ -335,7 +338,11 @@ def _init(config: NodeConfig, rng: Rng) -> Init:
 
 
 def record_mark(view: View) -> RecordMark:
-    """Return a value that changes whenever the cluster record or the store's process changes."""
+    """Return a value that changes whenever the cluster record or the store's process changes.
+
+    A node compares these values, so that it repeats a refused request only after such a change.
+    `view` is the store's latest reply.
+    """
     if view.record is None:
         return NO_MARK
     return (view.record.generation, *view.record.order, view.identity)  # mutant: R25s

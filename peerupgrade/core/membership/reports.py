@@ -68,7 +68,9 @@ def acknowledged_revision(
     version (R19), a newer protocol between nodes (R36), a new number of data partitions (R39), and
     the withdrawal of a version whose behaviour was on provisionally (R37). The node acknowledges
     the newest of these changes once that change is on its disk. A withdrawal is not acknowledged
-    while `draining` is true, which means that operations of the withdrawn version still run.
+    while `draining` is true, which means that operations of the withdrawn version still run. If
+    there is nothing new to acknowledge, the result is the revision in `reported`, the node's last
+    report.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)

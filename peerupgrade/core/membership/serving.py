@@ -31,7 +31,11 @@ _HARMLESS_RULES = ("", Rule.FORMING, Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
 
 
 def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
-    """Return the versions that a request starting now must follow; None if none may start."""
+    """Return the versions that a request starting now must follow; None if none may start.
+
+    The result has the version to behave as, and the next version if that is on for a trial. It is
+    None if the node is out of service, or must not serve without the store's confirmation.
+    """
     if membership.operating is not None and not membership.lease.has_lapsed(now):
         return Behaviour(membership.operating, membership.provisional)
     if membership.is_unconfirmed or _chooses_availability(membership):
@@ -40,7 +44,7 @@ def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
 
 
 def last_behaviour(membership: Membership) -> Behaviour | None:
-    """Return the versions by which gates answer while the node does not operate.
+    """Return the versions by which gates answer while the node is not serving as a member.
 
     The result is what the program was last told, or None if it was never told a version. It is
     lowered only if the node has since learned of a downgrade, or has learned that the next

@@ -64,16 +64,21 @@ _NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
 class Membership(Following):
-    """Keeps a node registered in its cluster, from its start until it stops.
+    """Keeps a node registered in the store, and its program at the acting version.
 
-    It handles events, such as a newly installed release, and the store's replies. It returns what
-    the node must do then, such as sending a request or saving its state.
+    It joins the cluster, renews the node's lease, reports the node's state, and stops the node from
+    serving if its membership ends. Its methods handle events, such as a newly installed release or
+    a reply of the store. They return what the node must do then, such as sending a request or
+    saving its state.
     """
 
     __slots__ = ()
 
     def clone(self, rng: Rng, timers: Timers) -> Membership:
-        """Return a copy that continues independently."""
+        """Return a copy of the node's membership state, so that a test can try other events on it.
+
+        The copy uses the given `rng` and `timers`, and does not affect the original.
+        """
         clone = copy(self)
         clone.rng, clone.timers = rng, timers
         clone.lease, clone.switch, clone.disk = (
@@ -104,7 +109,7 @@ class Membership(Following):
         return self.disk.begin_new_start(self.persisted_state.confirmed)
 
     def subscribed(self, now: float) -> list[Effect]:
-        """Read the store, because broadcasts may have been missed before the subscription."""
+        """Read the store after subscribing to its broadcasts, in case earlier ones were missed."""
         self._stale = self.registration.renew = True
         self._retries = 0
         return self.request_next(now)
@@ -126,7 +131,11 @@ class Membership(Following):
         return effects + self.request_next(now)
 
     def receive_peer_record(self, record: ClusterRecord) -> list[Effect]:
-        """Learn the acting version from another node, because the store does not answer (R53)."""
+        """Learn the acting version from another node, because the store does not answer (R53).
+
+        `record` is that node's cluster record. The program may then run at the acting version in
+        that record before the store has admitted this node.
+        """
         known = self.peer_record
         if record.acting is None or (known is not None and not is_same_and_newer(record, known)):
             return []
@@ -230,7 +239,9 @@ class Membership(Following):
     def stop(self, now: float, leave: bool) -> list[Effect]:
         """Stop the node: leave the cluster, or stay registered as away.
 
-        During its own upgrade a node never leaves, because the rollout would end without it.
+        With `leave`, the node gives up its membership. A member that is away does not serve, but
+        the cluster still waits for it. During its own upgrade a node never leaves, because the
+        rollout would end without it.
         """
         if self._stop is not None:
             return []
@@ -248,7 +259,7 @@ class Membership(Following):
         return self.request_next(now)
 
     def check_lease(self, now: float) -> list[Effect]:
-        """Suspend the node once its lease has lapsed (R6)."""
+        """Stop serving and ask to join again, if the node's lease has run out unrenewed (R6)."""
         if not self.registration.registered or not self.lease.has_lapsed(now):  # mutant: R6
             return []
         return self._start_over("its lease lapsed before the store confirmed it")
@@ -293,7 +304,7 @@ class Membership(Following):
         return left_behind + effects + lease + self.request_next(now)
 
     def _update_view(self, reply: Reply) -> None:
-        """Keep the cluster record that came with a reply, as the node's view of the store."""
+        """Remember the cluster record that came with a reply, as the latest state of the store."""
         match reply:
             case View():
                 self.view, self._stale = reply, False
@@ -447,7 +458,7 @@ class Membership(Following):
         return self._suspend(NodeState.SUSPENDED, "its registration is gone from the store")
 
     def _excluded(self, reason: str) -> list[Effect]:
-        """Stop operating after an exclusion.
+        """Stop serving, because this node was removed ("excluded") from the cluster.
 
         No operator restarts an ephemeral node, one in a container. So such a node joins again by
         itself, as if newly started.

@@ -34,7 +34,11 @@ _RETRY_S = (1.0, 30.0)
 
 @dataclass(slots=True)
 class OperatingState:
-    """The version that a node operates at, and the progress of its switch to another one."""
+    """The version that a node's program behaves as, and the progress of a switch to another.
+
+    A switch first runs the program's callbacks. The node then uses the new version, and waits for
+    operations that began under the previous one to end.
+    """
 
     # None while the node does not operate
     version: Version | None = None
@@ -56,7 +60,7 @@ class OperatingState:
     def begin_switch(
         self, now_s: float, version: Version, owed_from: Version | None = None
     ) -> Effect:
-        """Start the program's callbacks that switch it to a version.
+        """Return the effect that runs the program's callbacks to switch it to `version`.
 
         The callbacks are also told the previous version, which is normally the one that the node
         operates at. When a failed or interrupted switch is repeated, `owed_from` is passed as the
@@ -85,7 +89,7 @@ class OperatingState:
         return version
 
     def fail_switch(self) -> float:
-        """Note that a callback has failed; return the seconds until the next attempt."""
+        """Note that a callback for a new version has failed; return the seconds until a retry."""
         self.switching = None
         self.failures += 1
         low, high = _RETRY_S
@@ -133,7 +137,10 @@ class OperatingState:
         return True
 
     def stop(self, reason: str) -> list[Effect]:
-        """Stop operating at any version, because the node is suspended or out of service."""
+        """Stop operating at any version, because the node is suspended or out of service.
+
+        The result tells the program to suspend its work, and is empty if it was not operating.
+        """
         if self.version is None:
             return []
         self.version, self.provisional, self.draining = None, None, False
@@ -169,7 +176,8 @@ def with_switch_owed(state: PersistedState, record: ClusterRecord) -> PersistedS
 def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
     """Explain why the installed software does not fit the cluster's versions; "" if it does.
 
-    It must be new enough for the cluster (R12), and able to read the oldest shared data (R14).
+    The software must be new enough for the cluster (R12), and able to read the oldest shared data
+    (R14).
     """
     lowest, installed = config.lowest, config.installed
     if record.acting is None or record.floor is None or record.data is None:
