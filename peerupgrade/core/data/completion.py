@@ -27,7 +27,11 @@ _NO_SCOPE: _Scope = (0, "", ())
 
 @dataclass(slots=True)
 class ConversionWatch:
-    """The master's notes on which collections of shared data were found fully converted."""
+    """The master's notes on which collections of shared data were found fully converted.
+
+    After the acting version rises, nodes convert the data to the new formats. The master reads the
+    store's counters, and scans each collection, to prove that no older document is left.
+    """
 
     _read_after: int = 0  # the raise that had settled when the counters were read
     _scope: _Scope = _NO_SCOPE  # the raise and the servers for which the scans are valid
@@ -61,7 +65,11 @@ class ConversionWatch:
         self._confirming = _scope_of(snapshot) if proves_data else None  # mutant: R18b
 
     def commit_is_durable(self) -> None:
-        """Note that the store's replicas have confirmed the master's last write."""
+        """Note that the store's replicas have confirmed the master's last write.
+
+        If that write was made to prove that the replicas have all converted data, the proof is now
+        complete.
+        """
         if self._confirming is not None:
             self._confirmed = self._confirming
 

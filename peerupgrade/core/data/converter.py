@@ -55,13 +55,16 @@ class Converter:
     _not_before_s: float = 0.0
 
     def is_due(self, record: ClusterRecord | None) -> bool:
-        """True if there may be documents that this program can convert."""
+        """True if this node should look for shared data to convert to the acting version's formats.
+
+        The program must know some collections, and `record` must say that a conversion is running.
+        """
         return bool(self.formats) and record is not None and record.is_converting
 
     def reconcile(
         self, now: float, due: Origin | None, record: ClusterRecord | None
     ) -> list[Effect]:
-        """Start or stop converting shared data. This is called after every input.
+        """Start or stop converting shared data; the node calls this after every event.
 
         `due` identifies this node's registration and the acting version to convert for. It is None
         if the node should not convert now. `record` is the cluster record on the node's disk.
@@ -102,7 +105,9 @@ class Converter:
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
         """Handle the store's reply to a request for the next batch of documents to convert.
 
-        `call` is the number of the answered request. Replies to earlier requests are ignored.
+        A batch is passed to the program to convert. If there is none, the node goes on to the next
+        collection. `call` is the number of the answered request. Replies to earlier requests are
+        ignored.
         """
         if call != self._calls or self._origin is None:
             return []

@@ -24,7 +24,7 @@ class MoveWatch:
     """The master's progress in redistributing shared data over a new number of partitions.
 
     Attributes:
-        full: Whether to move at full speed, regardless of the application.
+        full: Whether to move the data without the pauses that keep the application fast.
         not_before_s: When the next request is due, by the node's clock.
     """
 
@@ -51,7 +51,7 @@ class MoveWatch:
         return MoveDocuments(parts, _DOCUMENTS)
 
     def moved(self, now: float, reply: Moved) -> None:
-        """Note how far a request has moved the documents, and when the next one is due."""
+        """Note how far the shared data has moved to its new partitions, and when to move more."""
         self._cursors = self._cursors | {part: cursor for part, (cursor, _) in reply.parts.items()}
         # mutant: R39 emptied
         self._empty |= {part for part, (_, left) in reply.parts.items() if not left}

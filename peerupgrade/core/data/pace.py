@@ -25,7 +25,8 @@ _PAUSE_SHARES = 2.0  # pause after a share without measurements, relative to its
 class Pace:
     """The speed at which a node converts shared data.
 
-    With `full`, it converts at full speed regardless of the application.
+    The speed adapts, so that converting data to new formats does not slow the application down.
+    With `full`, the node converts at full speed regardless.
     """
 
     full: bool = False
@@ -41,7 +42,9 @@ class Pace:
     def pause_s(self, documents: int, took_s: float, latency: ObservedLatency) -> float:
         """Adapt the speed after a converted batch, and return the seconds to pause.
 
-        The speed falls if the application's latency has risen, and grows otherwise.
+        The batch had this many `documents`, and took `took_s` to convert. `latency` is that of the
+        application's own requests to the store. The speed falls if the application's latency has
+        risen, and grows otherwise.
         """
         if self.full:
             return 0.0

@@ -146,9 +146,11 @@ def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> Cluste
 def execute_dialogue(
     request: Request, record: ClusterRecord | None, answer: Callable[[Question], Reply]
 ) -> Reply:
-    """Carry out a request that may concern several partitions, with servers in memory.
+    """Carry out a request on the store and the partitions of shared data, without waiting.
 
-    `answer` replies to each question at once, and `record` is the newest known cluster record.
+    This suits servers that are simulated in memory. `answer` replies at once to each request for a
+    single server, and `record` is the newest known cluster record. The result is the reply to the
+    whole request.
     """
     asking = dialogue(request, record)
     replies: Sequence[Reply] | None = None
@@ -207,7 +209,8 @@ def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
 def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
     """Return the partition that holds all keys of a write; `Scattered` if there are several.
 
-    The result is None if the data is not partitioned, and so is in the cluster's own store.
+    `layout` says how the shared data is divided into partitions. The result is None if the data is
+    not partitioned, and so is in the cluster's own store.
     """
     places: dict[Place | None, str] = {}  # -> the first key there
     for change in request.changes:
@@ -244,10 +247,10 @@ def _newest_record(place: Place | None, writer: str) -> Dialogue[ClusterRecord |
 
 
 def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
-    """Read documents by key from their partitions, even while they are being moved.
+    """Read shared documents by key, even while they are moved to another set of partitions.
 
-    A key is looked up in the new layout, then in the old one, and then in the new one again,
-    because the document may have moved in between.
+    During such a move, a key is looked up in the new partitions, then in the old ones, and then in
+    the new ones again, because the document may have moved in between.
     """
     layouts = record.layouts  # mutant: R39 first
     documents: dict[str, StoredDocument | None] = {}
@@ -278,10 +281,10 @@ def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
 
 
 def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
-    """Read the next documents of a collection, from several partitions at a time.
+    """Read the next documents of a collection of shared data, from several partitions at a time.
 
-    The partitions of an earlier layout come first, so a document that is moved meanwhile is found
-    in the later one.
+    While the number of partitions changes, the old ones are read first. So a document that is moved
+    meanwhile is found in the new ones.
     """
     layouts = sorted(record.layouts, key=lambda layout: layout.number)
     at = _position(request.cursor, layouts[0], record)
@@ -323,13 +326,19 @@ class _Position(Struct, frozen=True):
 
 
 def _first_places(layout: Layout, first: int = 0) -> _Position:
-    """Return the starting cursors for scanning a group of partitions, from number `first` on."""
+    """Return the starting cursors for scanning a group of partitions, from number `first` on.
+
+    `layout` says how the shared data is divided into partitions.
+    """
     at = _Position(layout, first, ())
     return replace(at, cursors=(_START,) * len(at.places))
 
 
 def is_elsewhere(cursor: str, following: str) -> bool:
-    """True if a scan of shared data has moved on to other partitions between two cursors."""
+    """True if a scan of shared data has moved on to other partitions between two cursors.
+
+    `following` is the cursor that the scan has returned after `cursor`.
+    """
     where = cursor.partition(":")[0]
     return where.startswith(_NAMES_PLACE) and where != following.partition(":")[0]
 
@@ -418,7 +427,12 @@ def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
 def _read_pages(
     request: MoveDocuments, earlier: Layout
 ) -> Dialogue[tuple[list[_Page], Reply | None]]:
-    """Read some documents from each old partition; also return a failed reply, if any."""
+    """Read some documents from each old partition; also return a failed reply, if any.
+
+    The shared data is being moved to new partitions, and `earlier` is its previous division. The
+    first part of the result has a batch, with its next cursor, for each piece of a collection whose
+    server answered.
+    """
     sources = [(name, *_part_of(name, earlier)) for name, _ in request.parts]
     replies = yield [
         Question(place, Scan(collection, cursor, request.count, expired=True))
@@ -460,9 +474,10 @@ def _copy_all(pages: Sequence[_Page], layout: Layout) -> Dialogue[set[tuple[str,
 
 
 def _part_of(name: str, layout: Layout) -> tuple[str, Place | None]:
-    """Split a name into a collection of shared data and the partition that holds this part.
+    """Split a name such as "users 3" into a collection of shared data and its partition.
 
-    The partition is None if the collection is not partitioned.
+    `layout` is the division of the data into partitions that the number refers to. The partition is
+    None if the collection is not partitioned.
     """
     collection, partition = split_part_name(name)
     return collection, None if partition is None else Place(layout, partition)
@@ -508,7 +523,7 @@ def _renew_once(places: Sequence[Place | None], writer: str) -> Dialogue[Sequenc
 
 
 def _read_all() -> Dialogue[Reply]:
-    """Read the whole state, including the shared data of all partitions."""
+    """Read a snapshot of the cluster, with the counters of shared data from all partitions."""
     reply = yield from _ask(None, ReadSnapshot())
     if not isinstance(reply, SnapshotRead):
         return reply
@@ -550,6 +565,8 @@ def _read_partitions(snapshot: Snapshot, record: ClusterRecord) -> Dialogue[Snap
 
 def _read_unmoved(snapshot: Snapshot, earlier: Layout) -> Dialogue[dict[str, int] | None]:
     """Count the documents that have not yet moved out of the old partitions of the shared data.
+
+    `earlier` is the division of the data from before the number of partitions changed.
 
     Returns:
         The count for each part of a collection, by the part's name; None if a server is silent.
@@ -649,7 +666,11 @@ def _announce(request: SetRepartition) -> Dialogue[Reply]:
 
 
 def _resolve(request: Resolve) -> Dialogue[Reply]:
-    """Apply an operator's decision about unconvertible documents in their partitions."""
+    """Retry, skip or delete documents that failed to convert, as an operator has decided.
+
+    The request goes to the partitions of shared data that hold them, and then to the cluster's own
+    store for its history.
+    """
     view = yield from _ask(None, ReadRecord())
     record = view.record if isinstance(view, View) else None
     if isinstance(view, View) and record is not None and record.repartition is not None:

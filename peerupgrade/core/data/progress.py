@@ -19,11 +19,11 @@ from peerupgrade.errors import ConfigError
 
 
 class CollectionProgress(Struct, frozen=True):
-    """The progress of converting one collection to a newer format.
+    """The progress of converting one collection of shared data to a newer format.
 
     Attributes:
         target: The format to convert to; "" if no member knows it.
-        view: The store's counters.
+        view: The store's counts of its documents, such as how many are in each format.
         total: The number of documents.
         left: The number of documents still to convert, except those that have failed.
         remaining_s: The estimated time that is left; None if it is unknown.
@@ -47,7 +47,8 @@ class CollectionProgress(Struct, frozen=True):
 def format_version(scheme: str, format_: str) -> Version | None:
     """Parse the format stored with a document as a version; None if that is not possible.
 
-    `scheme` is the text of the version scheme in the cluster record.
+    A format of shared data is named by the version that introduced it. `scheme` is the cluster's
+    rule for parsing versions, as the cluster record stores it.
     """
     try:
         return parse_scheme(scheme).parse(format_)
@@ -56,14 +57,18 @@ def format_version(scheme: str, format_: str) -> Version | None:
 
 
 def target_format(formats: Iterable[Version], acting: Version) -> str:
-    """Return the newest of the formats that is not above the acting version; "" if none is."""
+    """Return the newest of the formats that is not above the acting version; "" if none is.
+
+    A format of shared data is named by the version that introduced it. The result is the format to
+    which documents are converted.
+    """
     fitting = [version for version in formats if version <= acting]
     newest = max(fitting, key=lambda version: (version, version.text), default=None)
     return newest.text if newest is not None else ""
 
 
 def conversion_progress(snapshot: Snapshot, now_ms: int) -> list[CollectionProgress]:
-    """Return how far each collection is converted to the formats of the acting version.
+    """Return how far each collection of shared data is converted to the acting version's formats.
 
     Empty collections are left out. `now_ms` is the time on the store's clock.
     """
@@ -76,7 +81,7 @@ def conversion_progress(snapshot: Snapshot, now_ms: int) -> list[CollectionProgr
 def conversion_progress_to(
     snapshot: Snapshot, version: Version, now_ms: int
 ) -> list[CollectionProgress]:
-    """Return how far each collection is converted to the formats of the given version.
+    """Return how far each collection of shared data is converted to the formats of `version`.
 
     The remaining time is estimated from the speed of the last conversion.
     """

@@ -23,7 +23,9 @@ class Failure(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Rehearsal:
-    """The result of trying a conversion on a sample of one collection, without writing.
+    """The result of a dry run that converts a sample of shared data to another format.
+
+    The sample comes from one collection, and nothing is written.
 
     Attributes:
         target: The format to convert to.
@@ -61,7 +63,10 @@ class Rehearsal:
 
     @property
     def estimated_s(self) -> float | None:
-        """Estimated duration of the conversion at full speed; None if nothing was measured."""
+        """The estimated seconds to convert the whole collection at full speed.
+
+        The estimate is based on the dry run's sample, and is None if nothing was measured.
+        """
         if not self.to_convert:
             return 0.0
         if not self.sampled:

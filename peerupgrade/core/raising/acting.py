@@ -139,7 +139,7 @@ class Decision(Struct, frozen=True):
     """A decision of the master: the new cluster record to write, and why.
 
     Attributes:
-        inputs: What the decision was made from, for the history.
+        inputs: The facts that the decision was made from, as text for the cluster's history.
         proves_data: Whether this write serves to prove that the store's replicas have all converted
             data. The data was written earlier, so a replica that confirms this write also has the
             data.
@@ -158,13 +158,14 @@ class MasterKnowledge(Struct, frozen=True):
     """What the master knows in addition to the snapshot of the store.
 
     Attributes:
-        durable: Whether the replicas have confirmed everything written so far.
+        durable: Whether the store's replicas have confirmed everything written so far.
         hooks: Whether the application has hooks, run-once functions such as migrations, that must
             succeed first.
         hooks_done: The hooks that have succeeded since this node became master.
         data_read: Whether the snapshot's counters of shared data were read after all members had
             confirmed the acting version.
-        audited: The collections in which a complete scan since then has found no older document.
+        audited: The collections of shared data that the master has since scanned completely,
+            without finding a document in an older format.
         data_durable: Whether the replicas have everything that was written until the end of these
             scans.
         moved: Whether all documents have been moved out of the old partitions, while the number of
@@ -185,8 +186,9 @@ class MasterKnowledge(Struct, frozen=True):
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
     """Return the master's next change of the cluster's versions; None if none is possible.
 
-    The module `blockers` explains what the master waits for in that case. `now_ms` is the time on
-    the store's clock.
+    Examples are to choose the first acting version, to raise it, or to record that all shared data
+    is converted. The module `blockers` explains what the master waits for if the result is None.
+    `now_ms` is the time on the store's clock.
     """
     record = snapshot.record
     if record is None:
@@ -353,7 +355,11 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
 def _continue_raise(
     snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Return the next decision in raising the acting version, or give up if it is impossible."""
+    """Return the master's next step in an announced rise of the acting version.
+
+    The step gives the rise up if an operator's hold, a period without upgrades or a rollout forbids
+    it, or if a member has an older release. The result is None while the master must wait.
+    """
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
     if lowest is None or lowest < target or is_held:
@@ -457,7 +463,7 @@ def _with_lowest_supported(record: ClusterRecord, snapshot: Snapshot) -> Cluster
 
 
 def _inputs(snapshot: Snapshot) -> str:
-    """Describe the installed versions that a decision was made from, for the history."""
+    """List each installed version with its members, as in "1.0: n1; 2.0: n2", for the history."""
     return "; ".join(
         f"{version}: {groups.join_members(snapshot, names, NAMES_IN_HISTORY_MAX)}"
         for version, names in groups.by_installed(snapshot)

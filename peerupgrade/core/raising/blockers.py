@@ -67,7 +67,7 @@ def highest_installed(snapshot: Snapshot) -> Version | None:
 
 
 def has_raise_ahead(snapshot: Snapshot) -> bool:
-    """True if every member has a newer version than the cluster acts at."""
+    """True if every member's installed version is newer than the acting version."""
     record, lowest = snapshot.record, lowest_installed(snapshot)
     return record is not None and bool(record.acting and lowest and lowest > record.acting)
 
@@ -77,8 +77,9 @@ def raise_blockers(
 ) -> list[Blocker]:
     """Return everything that keeps the acting version from rising.
 
-    An empty list does not mean that it will rise, because the members may have no newer release.
-    Members in `excused` are not reported for being out of service.
+    Each blocker describes one cause, such as a member that is out of service, and its remedy. An
+    empty list does not mean that the acting version will rise, because the members may have no
+    newer release. Members in `excused` are not reported for being out of service.
     """
     away = groups.by_membership(snapshot).get(MembershipState.AWAY, frozenset())
     shown = groups.by_name(snapshot, blocking_names(snapshot) - (away & excused))
@@ -169,7 +170,7 @@ def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
 
 
 def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
-    """True if something blocks a raise of the acting version."""
+    """True if something keeps the acting version from rising, such as an absent member."""
     record, candidates = snapshot.record, snapshot.members.values()
     if record is None or record.downgraded_from is None:
         return any(_raise_blockers(snapshot, now_ms, candidates))
@@ -262,12 +263,20 @@ def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -
 
 
 def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
-    """True if this member has yet to acknowledge that the acting version will rise (R19)."""
+    """True if this member has yet to acknowledge that the acting version will rise (R19).
+
+    The master announces each rise first, and waits for all members to acknowledge it. The result is
+    false if no rise is announced.
+    """
     return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
 def program_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return a blocker for each member whose program is not known to be healthy (R33)."""
+    """Return a blocker for each member whose program is not known to be healthy (R33).
+
+    A member counts only if it serves, and if its settings require a healthy program before the
+    acting version rises.
+    """
     return list(_program_blockers(_blocking_members(snapshot)))
 
 
@@ -313,7 +322,11 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
 
 
 def must_confirm(record: ClusterRecord, member: Member) -> bool:
-    """True if the cluster waits for this member to confirm the acting version (R13)."""
+    """True if the cluster waits for this member to confirm the acting version (R13).
+
+    A member confirms by reporting that its program has switched to that version, and that older
+    operations have ended. Members that do not serve are not waited for.
+    """
     if member.operating_revision >= record.raised_revision:  # mutant: R13
         return False
     if member.membership is not MembershipState.SERVING:
@@ -367,7 +380,11 @@ def conversion_blockers(
 
 
 def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return what a change of the number of partitions waits for (R39)."""
+    """Return what delays the redistribution of shared data over other partitions (R39).
+
+    That is documents that have yet to move, partitions that do not answer, or members that have not
+    acknowledged the change. The list is empty if no such change is in progress.
+    """
     record = snapshot.record
     change = record.repartition if record is not None else None
     if record is None or change is None:
@@ -405,7 +422,10 @@ def hold_ended(record: ClusterRecord, now_ms: int) -> bool:
 
 
 def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return what prevents a new cluster from choosing its first acting version."""
+    """Return what prevents a new cluster from choosing its first acting version.
+
+    An example is that fewer nodes have joined than the cluster expects.
+    """
     record = snapshot.record
     if record is None:
         return [cluster.no_record()]
@@ -448,7 +468,11 @@ def stored_formats(snapshot: Snapshot) -> list[Version]:
 
 
 def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return what keeps a store that may have lost writes from being trusted again (R16)."""
+    """Return what keeps a store that may have lost writes from being trusted again (R16).
+
+    That is a waiting time, and each serving member that has not sent the store the state on its
+    disk, unless its lease has ended.
+    """
     if snapshot.record is None or snapshot.verified:
         return []
     blockers = []

@@ -26,6 +26,9 @@ from peerupgrade.core.raising.level import level_laggards
 def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
     """Return the members that must all report before the master can decide anything.
 
+    The master uses this to avoid examining all members after every report. For example, after a
+    rise of the acting version, it waits for the members that have yet to confirm that version.
+
     Returns:
         Their names, or an empty set if the master is idle and waits for nobody.
         None means that the master must decide again after every change of a member.

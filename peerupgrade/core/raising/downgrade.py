@@ -46,7 +46,7 @@ from peerupgrade.wording.sentences import counted, with_detail
 
 
 class Obstacle(Struct, frozen=True):
-    """Something that forbids a downgrade, with a remedy."""
+    """One reason why the cluster cannot return to an older version, with evidence and a remedy."""
 
     rule: Rule
     evidence: str
@@ -54,7 +54,11 @@ class Obstacle(Struct, frozen=True):
 
 
 def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
-    """Return everything that forbids lowering the acting version to `target`."""
+    """Return everything that forbids lowering the acting version to `target`.
+
+    Examples are shared data in a newer format, or a migration that has run. The list is empty if
+    the downgrade is allowed.
+    """
     if not is_formed(snapshot):
         return [
             Obstacle(
@@ -204,7 +208,10 @@ def _can_read(record: ClusterRecord, format_: str, target: Version) -> bool:
 
 
 class RequestDowngrade(Struct, frozen=True):
-    """Request to lower the acting version; `reason` is for the history."""
+    """An operator's command to lower the acting version, without installing other software.
+
+    `by` and `reason` go into the cluster's history.
+    """
 
     version: Version
     by: str
@@ -216,7 +223,8 @@ def request_downgrade(
 ) -> SetDowngrade:
     """Return the request to the store that makes the master lower the acting version.
 
-    If a `rollout` is given, it begins in the commit that lowers the version.
+    If a `rollout` is given, it begins with the same write that lowers the version, and installs the
+    older release.
 
     Raises:
         RefusedError: Something forbids the downgrade; the message lists all obstacles.
@@ -253,7 +261,10 @@ def check_obstacles(found: Sequence[Obstacle]) -> None:
 
 
 def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) -> ClusterRecord:
-    """Return the cluster record that refuses writes in formats which `target` cannot read."""
+    """Return the cluster record changed to forbid writing shared data that `target` cannot read.
+
+    This is the first step in lowering the acting version to `target`.
+    """
     assert record.downgrade is not None
     known = {version for view in snapshot.collections.values() for version in view.counts}
     for member in snapshot.members.values():

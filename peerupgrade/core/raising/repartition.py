@@ -35,7 +35,10 @@ from peerupgrade.errors import ConfigError, RefusedError
 
 
 class ChangePartitions(Struct, frozen=True):
-    """Divide the shared data into another number of partitions."""
+    """An operator's command to spread the shared data over another number of partitions.
+
+    Each partition can be on a server of its own.
+    """
 
     partitions: int
     by: str
@@ -44,6 +47,9 @@ class ChangePartitions(Struct, frozen=True):
 
 def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepartition:
     """Return the request to the store that announces another number of partitions.
+
+    Shared data is spread over partitions, each of which can be on its own server. The master then
+    moves the data to the new ones.
 
     Raises:
         ConfigError: The number is not between 1 and `PARTITIONS_MAX`.
@@ -95,11 +101,14 @@ def may_close_writes(record: ClusterRecord) -> bool:
 
 
 def close_writes(record: ClusterRecord) -> ClusterRecord:
-    """Return the cluster record that stops all writes, before shared data is redistributed."""
+    """Return the cluster record changed to stop writes, before shared data is redistributed."""
     return replace(record, layout=record.layout + 1)
 
 
 def open_layout(record: ClusterRecord) -> ClusterRecord:
-    """Return the cluster record that allows writes again, now to the new partitions."""
+    """Return the cluster record changed to allow writes of shared data to its new partitions.
+
+    Writes were stopped for a moment, because the number of partitions is changing.
+    """
     assert record.repartition is not None
     return replace(record, layout=record.layout + 1, partitions=record.repartition.to)

@@ -28,8 +28,8 @@ def down_and_budget(
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
     The names are those of members that are being upgraded, are unreachable or, in most cases, have
-    an unhealthy or drained program. Members that have not confirmed the acting version are not
-    added, because the store counts those itself.
+    an unhealthy program or one that gets no work (drained). Members that have not confirmed the
+    acting version are not added, because the store counts those itself.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -73,12 +73,12 @@ def unconfirmed_members(snapshot: Snapshot) -> frozenset[str]:
 
 
 def has_too_many_failures(rollout: Rollout) -> bool:
-    """True if more node upgrades have failed than the rollout's options allow before a pause."""
+    """True if more node upgrades have failed than the rollout tolerates, so that it must pause."""
     return len(rollout.failed) > rollout.strategy.failures  # mutant: health spent
 
 
 def rollout_budget(snapshot: RolloutSnapshot) -> int:
-    """Return how many members may be down at the same time."""
+    """Return how many members the current rollout allows to be down at the same time."""
     record = snapshot.record
     return record.rollout.strategy.budget_for(len(snapshot.members))
 

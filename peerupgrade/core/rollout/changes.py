@@ -106,7 +106,7 @@ def leave_out(snapshot: Snapshot, rollout: Rollout, names: Collection[str]) -> R
 
 
 def changes_of(strategy: Strategy) -> Changes:
-    """Return the options of a rollout's strategy that differ from their defaults."""
+    """Return those options of a rollout that differ from their defaults, by name."""
     default = dataclasses.asdict(ONE_BY_ONE)
     return {
         name: value

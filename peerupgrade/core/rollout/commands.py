@@ -81,7 +81,8 @@ class StartRollout(Struct, frozen=True):
     Attributes:
         lowest: The lowest version that the new release supports. With None, it is taken from the
             members that have the release.
-        prepare_only: Whether the members only prepare the release, so that none is taken down.
+        prepare_only: Whether the members only get the release ready, as by a download, so that none
+            is taken down.
     """
 
     version: Version
@@ -94,7 +95,7 @@ class StartRollout(Struct, frozen=True):
 
 
 class StartTask(Struct, frozen=True):
-    """Let every member run a task, such as `restart`, except those in `skip`.
+    """The command to run a task, such as `restart`, on every member except those in `skip`.
 
     `strategy` has the same options as for an upgrade, such as how many nodes may be down at once.
     Options that concern the acting version or a rollback do not apply.
@@ -108,7 +109,7 @@ class StartTask(Struct, frozen=True):
 
 
 class ChangeRollout(Struct, frozen=True):
-    """Change the strategy of the current rollout."""
+    """The command to change options of the current rollout, such as how many nodes may be down."""
 
     changes: Changes
     by: str
@@ -116,7 +117,7 @@ class ChangeRollout(Struct, frozen=True):
 
 
 class PauseRollout(Struct, frozen=True):
-    """Pause the rollout: no further node upgrade begins."""
+    """The command to pause the rollout: running node upgrades continue, but no new one begins."""
 
     by: str
     reason: str
@@ -133,7 +134,7 @@ class ResumeRollout(Struct, frozen=True):
 
 
 class RetryNode(Struct, frozen=True):
-    """Retry the failed step on one node."""
+    """The command to repeat the failed step, such as install, of one node in a rollout."""
 
     node: str
     by: str
@@ -156,7 +157,9 @@ class SkipNode(Struct, frozen=True):
 
 
 class AbortRollout(Struct, frozen=True):
-    """End the rollout. Nodes that are being upgraded return with the version they have.
+    """The command to end a rollout early.
+
+    Nodes that are being upgraded return to service with the version that they have.
 
     Attributes:
         rollback: Whether to return all upgraded nodes to their previous version, the last one
@@ -190,7 +193,8 @@ def apply_command(
 ) -> SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition:
     """Turn an operator's command into the request to the store that carries it out.
 
-    The snapshot must be of a verified store.
+    Examples are the commands to start or pause a rollout, or to lower the acting version. The
+    snapshot must be of a store that is trusted not to have lost writes.
 
     Raises:
         RefusedError: The command is not possible in the current state.
@@ -374,7 +378,7 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
     one, the new rollout is a rollback of the last one.
 
     Raises:
-        UnknownMemberError: A name in `skip` is unknown.
+        UnknownMemberError: The command asks to skip a node that is not a member.
     """
     rollout = _rollback_to(snapshot, record, command)
     if rollout is None:

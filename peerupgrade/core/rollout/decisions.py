@@ -14,19 +14,23 @@ from peerupgrade.core.raising.acting import Decision, DecisionKind
 
 
 def changed(kind: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs: str) -> Decision:
-    """Return the master's decision to store a changed rollout; `inputs` is its reason."""
+    """Return the master's decision to store a changed rollout; `inputs` is its reason.
+
+    `kind` names the change. It goes into the cluster's history, together with the reason.
+    """
     return Decision(kind, replace(record, rollout=rollout), inputs)
 
 
 def paused_by(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
     """Return the master's decision to pause a rollout.
 
-    `by` names the node, or the option of the strategy, that caused the pause.
+    `by` names the node, or the option of the rollout, that caused the pause. `why` is the reason
+    that operators see.
     """
     paused = replace(rollout, pause=Hold(by, why, now_ms))
     return changed(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
 
 
 def for_history(names: Collection[str]) -> str:
-    """Join names for an entry of the history, shortened if there are too many."""
+    """Join names for an entry in the cluster's log of decisions, shortened if there are many."""
     return join_names(names, NAMES_IN_HISTORY_MAX)

@@ -41,7 +41,7 @@ from peerupgrade.errors import RefusedError
 
 
 class StartDowngrade(Struct, frozen=True):
-    """Install an older version on every member, except those in `skip`.
+    """The command to install an older version on every member, except those in `skip`.
 
     `strategy` has the options of the rollout, such as how many nodes may be down at once. Options
     that delay or roll back a newer version do not apply.
@@ -57,9 +57,12 @@ class StartDowngrade(Struct, frozen=True):
 def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade | SetRollout:
     """Return the request to the store that begins a rollout of an older version.
 
+    If that version is below the acting version, the acting version is lowered before any node is
+    taken down.
+
     Raises:
         RefusedError: Something forbids the downgrade; the message lists all obstacles.
-        UnknownMemberError: A name in `skip` is unknown.
+        UnknownMemberError: The command asks to skip a node that is not a member.
     """
     check_obstacles(rollout_obstacles(snapshot, command))
     record = snapshot.record
@@ -77,8 +80,8 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
 def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
     """True if members should get the older release ready before the acting version falls.
 
-    Some member must have a prepare step, such as a download, and every possible master must know to
-    wait for that step.
+    Some member must have a prepare step, such as a download, and every member's release of
+    peerupgrade must be new enough to wait for that step as master.
     """
     return record.level >= levels.PREPARED_DOWNGRADES and any(
         member.prepares and member.id not in rollout.skipped_set
@@ -87,11 +90,11 @@ def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout)
 
 
 def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowngrade) -> Rollout:
-    """Build the rollout of a downgrade without checking that it is allowed.
+    """Build the rollout that installs an older version, without checking that it is allowed.
 
     Raises:
-        RefusedError: An option would have no effect.
-        UnknownMemberError: A name in `skip` is unknown.
+        RefusedError: One of the command's options would have no effect.
+        UnknownMemberError: The command asks to skip a node that is not a member.
     """
     version = _build_before(snapshot, command.version)
     rollout = Rollout(record.next_id, version, command.by, command.reason, snapshot.now_ms)
@@ -114,7 +117,11 @@ def _build_before(snapshot: Snapshot, version: Version) -> Version:
 
 
 def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obstacle]:
-    """Return everything that forbids lowering the acting version and installing that release."""
+    """Return everything that forbids a rollout of the older version that `command` asks for.
+
+    That includes whatever forbids lowering the acting version to it. The list is empty if the
+    rollout may start.
+    """
     record, version = snapshot.record, command.version
     if record is None or record.acting is None or not snapshot.verified:
         return obstacles(snapshot, version)

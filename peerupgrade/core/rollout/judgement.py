@@ -30,7 +30,8 @@ class Judgement:
     """Measures values such as error rates after this node's upgrade, and judges its health.
 
     Attributes:
-        others: Returns the nodes that respond and have another version, for comparison.
+        others: A function that returns the names of the nodes that respond and have another
+            version, for comparison.
     """
 
     checks: Collection[Check]

@@ -38,7 +38,11 @@ _Rank: TypeAlias = tuple[bool, bool, NaturalKey, tuple[bool, float, NaturalKey],
 
 
 def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, NaturalKey]:
-    """Return the key that sorts members into the order in which a rollout upgrades them."""
+    """Return the key that sorts members into the order in which a rollout upgrades them.
+
+    `master` is the master's name, and `strategy` has the rollout's options. The master comes late,
+    and the members' names break ties.
+    """
     return _rank(member, master, strategy), natural_key(member.id)
 
 
@@ -64,13 +68,16 @@ def _number(text: str) -> float:
 
 
 def is_last(member: Member) -> bool:
-    """True if the label `upgrade=last` makes this member wait for all others."""
+    """True if the member has the label `upgrade=last`, so rollouts upgrade it after the rest."""
     return member.labels.get(_LABEL) == _LAST
 
 
 @once_for_each
 def pending_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List the members whose upgrade or rollback has not begun, in order."""
+    """List the members that still wait for their upgrade or rollback in the current rollout.
+
+    They are sorted in the rollout's normal order. Without a rollout, the list is empty.
+    """
     places, under_way = _by_place(snapshot), names_in_turn(snapshot)
     pending: list[Member] = []
     for place in sorted(places):
@@ -80,7 +87,10 @@ def pending_members(snapshot: Snapshot) -> Sequence[Member]:
 
 @once_for_each
 def pending_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members whose upgrade or rollback has not begun."""
+    """Return the names of members that the current rollout has yet to begin to change.
+
+    They wait for their upgrade or rollback. Without a rollout, the set is empty.
+    """
     return frozenset[str]().union(*_by_place(snapshot).values()) - names_in_turn(snapshot)
 
 
@@ -142,7 +152,11 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
 
 
 def has_version_back(rollout: Rollout, member: Member) -> bool:
-    """True if the member has exactly the build that it had before this rollout (R40)."""
+    """True if the member has exactly the build that it had before this rollout (R40).
+
+    The result is also true if the rollout has not changed the member. It is false while an
+    installation of this rollout is incomplete.
+    """
     earlier, progress = version_before(rollout, member), member.turn_progress
     if earlier is None or progress is None:
         return True
@@ -227,8 +241,8 @@ def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
 def impaired_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the members whose program is unhealthy, not yet known to be healthy, or drained.
 
-    Members that an operator has skipped are left out, because the skip tells the rollout to go on
-    without them.
+    A drained program gets no work because of an upgrade. Members that an operator has skipped are
+    left out, because the skip tells the rollout to go on without them.
     """
     impaired = groups.names_where(snapshot, is_impaired, groups.record_without_turns(snapshot))
     return impaired - _skipped_by_operator(snapshot)
@@ -277,8 +291,8 @@ def failed_after_upgrade(
 ) -> list[tuple[Member, str]]:
     """List upgraded members that have become unhealthy or unreachable, with the reason.
 
-    `failed` names the members that gossip counts as failed. Each reason is a sentence for
-    operators.
+    `failed` names the members that have stopped answering other nodes' pings. Each reason is a
+    sentence for operators.
     """
     troubled = groups.names_where(snapshot, is_unhealthy).union(failed)
     if not troubled:
@@ -308,7 +322,10 @@ def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
 
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:
-    """List the members that were rolled back and do not serve yet, unless they were skipped."""
+    """List the members that were rolled back and do not serve yet, unless they were skipped.
+
+    The list is empty unless the whole rollout is being rolled back.
+    """
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     if rollout is None or rollout.phase is not RolloutPhase.ROLLING_BACK:
         return []

@@ -57,7 +57,11 @@ _UNDRAIN_RETRY_S = (5.0, 300.0)
 
 @dataclass(slots=True)
 class NodeUpgrade:
-    """Runs the steps of this node's upgrade."""
+    """Carries out this node's upgrade in a rollout, once the master has ordered it.
+
+    It runs steps such as drain, install, restart and verify in order. The progress is saved to
+    disk, so that a completed step does not run again after a crash.
+    """
 
     membership: Membership
     prober: Prober
@@ -211,7 +215,8 @@ class NodeUpgrade:
     def _read_turn(self) -> None:
         """Look up in the cluster record whether the master has ordered this node to upgrade.
 
-        Nothing is read while the store may have lost writes.
+        The order, or its absence, is remembered for the next steps. Nothing is read while the store
+        may have lost writes.
         """
         view, me = self.membership.view, self.membership.config.id
         if view is None or not view.verified or view.record is None:
@@ -304,8 +309,8 @@ class NodeUpgrade:
     def _undrain(self, now: float, drained: TurnProgress) -> list[Effect]:
         """Let a node that stayed drained after its upgrade get work again, once it is healthy.
 
-        This begins the undrain step, and repeats a failed one with growing pauses. `drained` is the
-        saved progress of that upgrade.
+        A drained node is one from which work was withdrawn. This begins the undrain step, and
+        repeats a failed one with growing pauses. `drained` is the saved progress of that upgrade.
         """
         if self.membership.operating is None or not is_healthy(self.membership.health):
             return []
@@ -406,8 +411,8 @@ class NodeUpgrade:
     def _cannot_return(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         """End this node's upgrade unsuccessfully, because its release is below the acting version.
 
-        The node cannot serve with that release. The upgrade counts as failed, or if it was
-        `abandoned`, as ended with the node still drained.
+        The node cannot serve with that release. The upgrade counts as failed, unless it was given
+        up (`abandoned`). It then counts as ended, but the node gets no work.
         """
         note = f"{self.membership.config.installed} is installed, older than the acting version"
         state = TurnState.DRAINED if abandoned else TurnState.FAILED
@@ -417,7 +422,8 @@ class NodeUpgrade:
         """Continue this node's upgrade once its program is healthy, so that it gets work again.
 
         The step fails if the program does not become healthy in time, or keeps exiting. If the
-        upgrade was `abandoned` and the program is unhealthy, it ends with the node still drained.
+        upgrade was given up (`abandoned`) and the program is unhealthy, the upgrade ends, but the
+        node gets no work.
         """
         health, wait_s = self.membership.health, self.prober.wait_s
         if health is None or wait_s is None or is_healthy(health):  # mutant: health back

@@ -93,7 +93,8 @@ def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, boo
     """Return the three facts about a member that decide how the limit on down members applies.
 
     They are whether the member is being rolled back, whether its program is unhealthy, and whether
-    its release is older than the acting version.
+    its release is older than the acting version. Members are taken down in one batch only if these
+    facts are the same for them.
     """
     rolls_back = is_rolling_back(record.rollout, member)
     return rolls_back, is_unhealthy(member), is_below_acting(record, member)
@@ -109,7 +110,8 @@ def next_candidate(
 ) -> Member | None:
     """Return the member that a rollout would take down next; None if there is none.
 
-    The rollout's limit on how many members may be down at once is ignored.
+    The rollout's limit on how many members may be down at once is ignored. Members in
+    `unreachable`, which do not answer other nodes' pings, are passed over.
     """
     return next(_candidates(snapshot, now_ms, unreachable), None)
 
@@ -214,7 +216,12 @@ def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
 
 
 def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
-    """True if a rollout of this kind and in this phase may take further nodes down."""
+    """True if a rollout of this kind and in this phase may take further nodes down.
+
+    The result is false if the rollout only gets a release ready, was aborted, or is being rolled
+    back. It is also false for a downgrade until all members have confirmed the lower acting
+    version.
+    """
     match rollout.phase:
         case RolloutPhase.PREPARING | RolloutPhase.ROLLING_BACK | RolloutPhase.ABORTED:
             return False

@@ -87,7 +87,11 @@ def _is_up(record: ClusterRecord, member: Member) -> bool:
 
 
 def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
-    """True if the member is reachable, and is up or only idle because its release is too old."""
+    """True if a rollout can order this member to upgrade now.
+
+    The member must not be in `unreachable`. It must also have confirmed the acting version, or be
+    idle only because its release is older than that version.
+    """
     return _is_up(record, member) and member.id not in unreachable
 
 

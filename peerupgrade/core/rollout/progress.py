@@ -42,9 +42,10 @@ class MemberProgress(Struct, frozen=True):
 
 
 class RolloutView(Struct, frozen=True):
-    """A rollout with the progress of each member.
+    """The current rollout as operators see it, with the progress of each member.
 
-    `remaining_s` is an estimate, or None if there is nothing to base it on.
+    `done` counts the members that need no further work. `remaining_s` estimates the time to the
+    rollout's end, and is None if there is nothing to base it on.
     """
 
     rollout: Rollout
@@ -95,7 +96,10 @@ def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> f
 
 
 def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
-    """Count the members by their state in the current rollout; None if there is none."""
+    """Count the members by their state in the current rollout; None if there is none.
+
+    The states are "waiting", "in_progress", "skipped" and "done".
+    """
     if not has_rollout(snapshot):
         return None
     record = snapshot.record

@@ -29,7 +29,8 @@ def slot_request(
     """Return the master's next request to take or return slots; None if none is needed.
 
     A slot is the permission to take a member down. `acknowledged` names the members whose slots the
-    store has confirmed to this master, and `unreachable` those that gossip cannot reach.
+    store has confirmed to this master, and `unreachable` those that do not answer other nodes'
+    pings.
     """
     record = snapshot.record
     if record is None or not (record.rollout or snapshot.slots) or not snapshot.verified:

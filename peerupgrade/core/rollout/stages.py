@@ -22,7 +22,8 @@ def current_stage(rollout: Rollout) -> RolloutStage | None:
 def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members the rollout may upgrade in its current stage.
 
-    A stage is a number or percentage of members after which the rollout waits.
+    A stage is a number or percentage of members after which the rollout waits. If no stage is left,
+    the result is the size of the cluster.
     """
     stage, members = current_stage(rollout), len(snapshot.members)
     if stage is None:

@@ -51,7 +51,7 @@ def recovers_until_ms(member: Member) -> int:
     """Return the time until which a rollout waits for a member's unhealthy program to recover.
 
     A program can be unhealthy for a moment because another node was drained, for example while a
-    database chooses its next leader.
+    database chooses its next leader. The time is on the store's clock.
     """
     return member.health_since_ms + _RECOVERY_MS
 

@@ -76,13 +76,15 @@ def rollout_decision(
 ) -> Decision | None:
     """Return the master's next decision about the rollout in progress, if one is due.
 
+    Examples are to upgrade the next members, to pause after a failure, or to end the rollout.
+
     Args:
         snapshot: The current state of the cluster.
         now_ms: The time on the store's clock.
         acknowledged: The members that this master may take down, because the store has durably
             granted this master their slots (the permissions to do so).
-        unreachable: The members that gossip suspects or counts as failed.
-        failed: The members that gossip counts as failed.
+        unreachable: The members that do not answer other nodes' pings.
+        failed: Those of them that have been silent for long enough to count as failed.
     """
     if not has_rollout(snapshot) or not snapshot.verified:
         return None
@@ -248,7 +250,7 @@ def _handle_failed_after_upgrade(
     """Return the decision to roll back or pause, because an upgraded member has failed.
 
     A member has failed if it has been unhealthy for a while, or is in `failed`, the members that
-    gossip has lost. The result is None if no new decision is needed.
+    have stopped answering other nodes' pings. The result is None if no new decision is needed.
     """
     record = snapshot.record
     rollout = record.rollout

@@ -22,7 +22,7 @@ _OUTCOMES = {
 
 
 def short_note(text: str) -> str:
-    """Return the output of a step as one line, cut to the length that the store keeps."""
+    """Return an upgrade step's output as one line, cut to the length that the store keeps."""
     return " ".join(text.split())[:_NOTE_CHARS_MAX]
 
 
@@ -60,25 +60,39 @@ def installs_version(turn: Turn, member: Member | None) -> Version | None:
 
 
 def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
-    """True if a step of a node upgrade failed or has no known result, and needs an operator."""
+    """True if a step of a node upgrade failed or has no known result, and needs an operator.
+
+    `progress` is what the member has reported, and `turn` is the master's order for the upgrade.
+    The result is false once an operator has asked for a retry, or the upgrade was given up.
+    """
     if progress is None or progress.state not in _STOPPED:
         return False
     return progress.attempt >= turn.attempt and not progress.is_abandoned(turn)
 
 
 def drain_waits(progress: TurnProgress) -> bool:
-    """True if a node's drain step has reported that it is waiting, which may take days."""
+    """True if a node's drain step has reported that it is waiting for something.
+
+    That step withdraws work from the node before its upgrade. Such a wait may take days.
+    """
     return progress.step is TurnStep.DRAIN and bool(progress.note)
 
 
 def is_over(member: Member | None, turn: Turn) -> bool:
-    """True if a node upgrade has ended, or its member has left the cluster."""
+    """True if a node upgrade has ended, or its member has left the cluster.
+
+    `turn` is the master's order for that upgrade. `member` is None if it has left.
+    """
     progress = turn_progress(member, turn)
     return member is None or (progress is not None and progress.is_over)
 
 
 def goes_down(member: Member | None, turn: Turn) -> bool:
-    """True while the member is down for its upgrade, or may still go down."""
+    """True while the member is down for its upgrade, or may still go down.
+
+    `turn` is the master's order for that upgrade. The result is false once the member is returning
+    to service, and if it has left the cluster (`member` is None).
+    """
     progress = turn_progress(member, turn)
     return member is not None and (
         progress is None or progress.step not in (TurnStep.RETURN, TurnStep.UNDRAIN)
