@@ -298,9 +298,9 @@ class SlotOutcome(StrEnum):
 class ReturnSlot(Struct, frozen=True):
     """Return a member's slot, the permission to take that member down.
 
-    If `outcome` says that the member is up again, the store checks that claim. It accepts any other
-    outcome without a check. A master identifies itself with the `token` of its lock and its number
-    (`epoch`). `others` names more members whose slots are returned in the same request.
+    The store checks the `outcome`, such as that the member is up again or has left the cluster. A
+    master identifies itself with the `token` of its lock and its number (`epoch`). `others` names
+    more members whose slots are returned in the same request.
     """
 
     id: str

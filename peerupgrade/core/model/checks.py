@@ -20,7 +20,8 @@ class Check(Struct, frozen=True, kw_only=True):
         at_least, at_most: Fixed bounds; None means no bound.
         at_most_times: A bound relative to the nodes without the new version. For example, 1.5
             allows one and a half times their value.
-        samples: The number of measurements whose mean is compared with the bounds.
+        samples: How many measurements are needed before their mean is compared with the bounds.
+            Later, the mean covers up to twice as many of the latest ones.
         interval_s: Seconds between measurements. A node uses the shortest interval of its checks.
     """
 
