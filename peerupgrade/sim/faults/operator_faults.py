@@ -62,8 +62,9 @@ _CONTRADICTS, _HURRIES = 0.5, 0.3  # probabilities after an abort, and with each
 _DOUBTS = 12  # how often an operator looks at a probation
 _TRIES_FIRST = 0.2  # probability that a rollout only prepares
 _THAWS = 0.3  # probability that a freeze is ended early
-_TASKS = 0.1  # probability that it only restarts the nodes, or runs a task on them
-_TASK_FAILS, _RETRIES = 0.5, 5  # probability that a task fails on a node, and the attempts to retry
+_RESTARTS = 0.05  # probability that it only restarts the nodes
+_TASKS = 0.05  # probability that it runs a task which fails on one node
+_RETRIES = 5  # how often an operator asks to retry that task
 _REINSTALLS = 0.5  # probability that a downgrade includes the older version
 _BACK = 0.2  # probability that a rollout returns to the acting version
 _NEWER_LEVELS = 2  # protocol levels above that of this release
@@ -343,7 +344,9 @@ def roll_out(fault: Injection) -> bool:
         back = fault.rng.choice((commands.StartRollout, StartDowngrade))
         return world.command(back(record.acting, "operator", strategy=_carefully(fault)))
     if drawn < _BACK + _TASKS:
-        return _run_task(fault)
+        return _run_failing_task(fault)
+    if drawn < _BACK + _TASKS + _RESTARTS:
+        return world.command(commands.StartTask("restart", "operator", strategy=_carefully(fault)))
     strategy = Strategy(
         BUDGET,
         canary=fault.rng.choice((0, 0, 1)),
@@ -367,15 +370,16 @@ def roll_out(fault: Injection) -> bool:
     return started
 
 
-def _run_task(fault: Injection) -> bool:
-    """Let all nodes restart or run a named task; return False if the command is refused.
+def _run_failing_task(fault: Injection) -> bool:
+    """Let all nodes restart or run a named task, which fails on one of them.
 
-    Sometimes a step fails on one node, so that the rollout leaves it out and an operator retries.
+    The rollout leaves that node out, and an operator retries it. Return False if the task is
+    refused.
     """
     strategy, task = _carefully(fault), fault.rng.choice(("restart", "patch"))
     if not fault.world.command(commands.StartTask(task, "operator", strategy=strategy)):
         return False
-    machine = fault.pick_machine() if fault.rng.random() < _TASK_FAILS else None
+    machine = fault.pick_machine()
     if machine is not None:
         machine.step_fails = 1
         retry = partial(fault.world.command, commands.RetryNode(machine.name, "operator"))
