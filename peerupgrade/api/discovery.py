@@ -111,7 +111,7 @@ def find() -> list[Running]:
 
 
 def is_published(path: Path) -> bool:
-    """True if the file announcing a node still exists, and is where commands look for it."""
+    """True if the file by which commands find a local node still exists where they look."""
     return path.parent == directory_of_nodes() and path.exists()
 
 

@@ -90,7 +90,7 @@ def _parsed(kind: re.Pattern[str], text: str, example: str) -> re.Match[str]:
 
 
 def _normal(at: str) -> str:
-    """Normalize a date or time: times get whole minutes, and those with an offset become UTC."""
+    """Return a date as it is, and a time as "YYYY-MM-DD HH:MM", in UTC if it has an offset."""
     if len(at) == _DATE_CHARS:
         return at
     moment = _time(at.replace(" ", "T", 1).replace(" ", ""))

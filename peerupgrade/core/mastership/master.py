@@ -271,10 +271,10 @@ class Master:
         return self.decide(now)
 
     def hooks_failed(self, now: float, job: Job, epoch: int, error: str) -> list[Effect]:
-        """Report that a hook, such as a migration, has failed; it is repeated after a pause.
+        """Handle the failure of a hook, such as a migration, which runs again after a pause.
 
         `job` says which hooks ran, and `epoch` is the number of the master that started them. The
-        result of an outdated run is ignored.
+        effects log the failure and let the master go on; there are none for an outdated run.
         """
         if epoch != self.epoch or not self.hooks.fail(job, error):
             return []

@@ -167,9 +167,11 @@ class Knowledge:
     def is_program_kept(self) -> bool:
         """True while the program may keep running during the upgrade of its node (R42).
 
-        That requires that the program still behaves as the acting version. So the result turns
-        false if the acting version changes while the node is out of service. It is also false for a
-        task other than a restart, such as a reboot, which needs the program to have ended.
+        An agent can leave the old process running until the upgrade's restart step replaces it,
+        although the node does not count as serving meanwhile. That is safe only while the process
+        still behaves as the acting version, so the result turns false if that version changes. It
+        is also false if the node runs an operator's command, such as a reboot, instead of an
+        upgrade or a restart: the program must have ended before such a command.
         """
         progress, known = self.disk.newest.turn_progress, self.persisted_state.record
         is_told = self.switch.switching is None and not self.switch.failures

@@ -115,9 +115,10 @@ class OperatingState:
     def behave(self, provisional: Version | None) -> list[Effect]:
         """Turn on the provisional behaviour of the next version, or with None turn it off.
 
-        `provisional` is that next version. Its behaviour is provisional because the acting version
-        has not risen yet, so it can still be taken back. Operations that began earlier keep their
-        behaviour, and the node waits for them to end (R37).
+        During a rollout's trial period, the probation, the gates that the author has marked as
+        provisional open for that next version before the acting version rises, and may close again.
+        Requests and jobs that began earlier keep their behaviour. The returned effect waits for
+        them to end (R37); there is none if nothing changes.
         """
         if self.version is None or provisional == self.provisional:
             return []

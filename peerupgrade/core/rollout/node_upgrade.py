@@ -411,8 +411,9 @@ class NodeUpgrade:
     def _cannot_return(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         """End this node's upgrade unsuccessfully, because its release is below the acting version.
 
-        The node cannot serve with that release. The upgrade counts as failed, unless it was given
-        up (`abandoned`). It then counts as ended, but the node gets no work.
+        The node cannot serve with that release, and stays drained. Normally that is a failure,
+        which the rollout must deal with. If an operator or the master has already given this
+        upgrade up (`abandoned`), the rollout goes on without the node. The effects save the result.
         """
         note = f"{self.membership.config.installed} is installed, older than the acting version"
         state = TurnState.DRAINED if abandoned else TurnState.FAILED
