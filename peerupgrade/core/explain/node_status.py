@@ -89,8 +89,9 @@ class NodeStatus(OldNodeStatus, frozen=True):
     def ready(self) -> bool:
         """True while the node's program should get requests.
 
-        That is while the node operates. An ephemeral node, one in a container, can also stay ready
-        while the store has not confirmed it.
+        That is while the cluster has admitted the node, and the node has a version to behave as. A
+        node with `ephemeral = true` also stays ready while it cannot renew its membership, as
+        during an outage of the store.
         """
         return self.operating is not None or self.stays_available
 

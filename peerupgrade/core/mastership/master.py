@@ -468,9 +468,10 @@ class Master:
     def _awaits_answers(self, request: Commit, record: ClusterRecord | None) -> bool:
         """True if the master can just wait for members to confirm the decision it has written.
 
-        The members to wait for are noted. The result is false if the decision needs no
-        confirmation, or if anything else has changed meanwhile; the master should then decide again
-        at once.
+        `request` is that write, and `record` the cluster record that the store has returned for it.
+        Members confirm only a raise and its announcement; the master then notes whom it waits for.
+        The result is false for any other decision, and if the record or the members have changed
+        since the write. The master should then decide again at once.
         """
         snapshot = self.snapshot
         if request.kind not in _ANSWERED or snapshot is None or self._stale:
