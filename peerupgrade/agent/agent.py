@@ -58,6 +58,7 @@ from peerupgrade.agent.upgrading.acting_command import ActingCommand
 from peerupgrade.agent.upgrading.hook_commands import HookCommand
 from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.agent.upgrading.tasks import with_tasks
+from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
@@ -209,11 +210,7 @@ class Agent:
                 "an ephemeral agent keeps no files, which run and task_commands need",
                 hint="let the platform run the program, and the agent as a sidecar",
             )
-        self._listen = settings.listen
-        keeps_port = not handover.held or settings.listen in handover.held
-        self.settings = replace(
-            settings, listen=(keeps_port and handover.listen) or settings.listen
-        )
+        self.settings = settings
         self.read_versions = read_versions
         self._handover = handover
         self._own = own
@@ -283,7 +280,10 @@ class Agent:
         async with AsyncExitStack() as stack:
             if os.getpid() == 1:
                 stack.callback(asyncio.create_task(reap_orphans()).cancel)
+            listener = await self._reopen_port(stack)
             self._node = await self._build(await self._with_installed())
+            if listener is not None:
+                self._node.listen_with(listener)
             for problem in self._missing_programs():
                 log.warning("%s", problem)
             stack.push_async_callback(self._stop_node)
@@ -314,6 +314,33 @@ class Agent:
             self._service_manager.notify(STOPPING="1", STATUS="stopping")
         log.info("%s: The agent has stopped.", self._node.settings.name)
         return ExitCode.OK
+
+    async def _reopen_port(self, stack: AsyncExitStack) -> Listener | None:
+        """Listen again on the free port that the agent which this one replaces had been given.
+
+        This comes first in a start, because any process can get that port while it is closed. The
+        result is None if there is no such port, or if a new one will do.
+
+        Raises:
+            ConfigError: The port is taken, and the running program still knows the agent by it.
+        """
+        earlier, listen = self._handover, self.settings.listen
+        is_unchanged = not earlier.held or listen in earlier.held
+        if not (earlier.listen and listen and is_unchanged) or split_address(listen)[1]:
+            return None
+        try:
+            listener = await open_listener(earlier.listen)
+        except ConfigError:
+            if earlier.program is not None:
+                raise  # the start is repeated until the port is free
+            log.warning(
+                "%s: The address %s was taken while the agent was replaced, so it uses a new port.",
+                self.settings.name,
+                earlier.listen,
+            )
+            return None
+        stack.callback(listener.close)
+        return listener
 
     async def _stop_node(self) -> None:
         if self._handover.program is not None and not self.has_started:
@@ -544,7 +571,7 @@ class Agent:
     @property
     def _held(self) -> tuple[str, ...]:
         """The configured network addresses on which this agent is listening."""
-        return self._listen, self.settings.gossip
+        return self.settings.listen, self.settings.gossip
 
 
 def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnSteps) -> None:

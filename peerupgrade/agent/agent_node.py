@@ -11,6 +11,7 @@ from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.reload import DETAILS, TOKENS
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.output.output_log import OUTPUT_LOG
+from peerupgrade.api.listener import Listener
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import Emit
@@ -89,6 +90,10 @@ class AgentNode(Node):
         a restart of the agent.
         """
         self._internals.role.has_lasting_switches = True
+
+    def listen_with(self, listener: Listener) -> None:
+        """Let `serve` use sockets that are already open, instead of opening its own."""
+        self._internals.listener = listener
 
     def program_changed(self, state: ProgramState, how: str = "") -> None:
         """Report that the program was started, has exited, or was stopped on purpose.

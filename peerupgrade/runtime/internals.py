@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from peerupgrade.api.listener import Listener
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import Emit
@@ -80,6 +81,7 @@ class Internals:
     Attributes:
         application: Everything that the program has registered with the node, such as callbacks.
         served: The node's HTTP server; None until it listens.
+        listener: Open sockets for that server; None if it opens its own.
         after_start: Functions that are called at the end of each start.
         after_input: Functions that are called whenever the state of the node may have changed.
     """
@@ -95,6 +97,7 @@ class Internals:
         self.versions = versions
         self.role = Role()
         self.served: Listening | None = None
+        self.listener: Listener | None = None
         self.after_start: list[Callable[[], None]] = []
         self.after_input: list[Callable[[], None]] = []
         self._events = events

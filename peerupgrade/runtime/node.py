@@ -388,7 +388,8 @@ class Node(OldNode):
         if not self.settings.listen:
             return ""
         view, on_demand = self._parts.operations, self._serves_on_demand
-        served = await serve(self.settings, view, self._http, on_demand=on_demand)
+        opened = self._internals.listener
+        served = await serve(self.settings, view, self._http, on_demand=on_demand, listener=opened)
         self._internals.served = served
         if not self.settings.address:
             self._parts.driver.feed(DetailsChanged(address=served.address))

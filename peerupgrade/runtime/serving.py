@@ -84,7 +84,12 @@ def read_certificate(settings: Settings) -> ServerCertificate | None:
 
 
 async def serve(
-    settings: Settings, view: Callable[[], NodeView], stack: AsyncExitStack, *, on_demand: bool
+    settings: Settings,
+    view: Callable[[], NodeView],
+    stack: AsyncExitStack,
+    *,
+    on_demand: bool,
+    listener: Listener | None = None,
 ) -> Listening:
     """Serve a node's HTTP API until `stack` is closed.
 
@@ -94,12 +99,13 @@ async def serve(
         stack: Closes the server.
         on_demand: Whether to load the server only when its first client connects. The port, the
             tokens and the certificate are always checked at once.
+        listener: Sockets that are already open, to be used instead of new ones.
 
     Raises:
         ConfigError: The address cannot be used.
     """
     tokens, certificate = read_access(settings), read_certificate(settings)
-    listener = await open_listener(settings.listen)
+    listener = listener or await open_listener(settings.listen)
     stack.callback(listener.close)
     url = listener.url(tls=certificate is not None)
     running = await stack.enter_async_context(AsyncExitStack())

@@ -10,9 +10,12 @@ import os
 import shlex
 import shutil
 import signal
+import socket
 import sys
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import aiohttp
 import pytest
@@ -121,6 +124,48 @@ async def test_an_agent_of_the_last_release_that_has_replaced_another_can_be_sto
     await agents.replace("a", release=last_release)
     agents.signal("a", signal.SIGTERM)
     assert agents.running["a"].wait(timeout=120) == ExitCode.OK
+
+
+async def port_of_a(agents):
+    await agents.formed("a")
+    return urlsplit((await agents.members("a"))["a"]["address"]).port
+
+
+async def take_port_during_replacement(agents, **settings):
+    """Start an agent, replace it, and return a socket that has got its port in between."""
+    log, is_taken = agents.directory / "a.log", agents.directory / "taken"
+    # The next agent reads the installed version before it listens.
+    waits = f"while grep -q 'is replaced' {log} && test ! -e {is_taken}; do sleep 0.05; done"
+    agents.run("a", "--installed-command", f'sh -c "{waits}; echo 1.0"', **settings)
+    port, taken = await port_of_a(agents), []
+
+    def take():
+        with suppress(OSError):
+            taken.append(socket.create_server(("127.0.0.1", port)))
+        return taken
+
+    agents.signal("a", signal.SIGUSR2)
+    await until(take)
+    is_taken.touch()
+    return taken[0]
+
+
+async def test_a_replaced_agent_keeps_its_port_unless_that_is_taken(agents):
+    log = agents.directory / "a.log"
+    with await take_port_during_replacement(agents) as taken:
+        await until(lambda: log.read_text().count("listens at") == 2 or agents.running["a"].poll())
+        assert f"127.0.0.1:{taken.getsockname()[1]} was taken" in log.read_text()
+        port = await port_of_a(agents)
+    await agents.replace("a")
+    assert await port_of_a(agents) == port
+
+
+async def test_a_replaced_agent_waits_for_the_port_that_its_program_knows(agents):
+    log = agents.directory / "a.log"
+    with await take_port_during_replacement(agents, run="sleep 1000") as taken:
+        port = taken.getsockname()[1]
+        await until(lambda: "tries again; its program goes on" in log.read_text())
+    assert await port_of_a(agents) == port
 
 
 async def test_a_signal_does_not_end_an_agent_that_is_only_starting(agents, tmp_path):
