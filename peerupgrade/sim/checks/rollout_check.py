@@ -177,7 +177,8 @@ class RolloutCheck:
             member is not None and member.incarnation != membership.incarnation
         ):
             member = None  # the store lost what it had, or knows another start
-        if progress.step is TurnStep.INSTALL and not progress.is_restoring:
+        goes_back = progress.is_restoring or progress.undo_began is not None
+        if progress.step is TurnStep.INSTALL and not goes_back:
             self._install_begins(world, machine, progress)
         operates = membership.operating is not None
         check_turn_step(machine.name, progress, ran, member, operates=operates)
