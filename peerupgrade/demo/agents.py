@@ -82,7 +82,12 @@ class DemoNode:
     @property
     def is_available(self) -> bool:
         """Whether the demo's load balancer may send this node a request."""
-        return self.is_ready and not self.is_killed and not (self.home / "drained").exists()
+        return self.is_ready and self.is_in_rotation
+
+    @property
+    def is_in_rotation(self) -> bool:
+        """Whether this node is neither drained nor killed, whatever its service last said."""
+        return not self.is_killed and not (self.home / "drained").exists()
 
     def options(self, cluster: str, nodes: int) -> Mapping[str, str]:
         """Return the command-line options of this node's agent, in a cluster of `nodes` nodes."""
@@ -197,6 +202,8 @@ class DemoCluster:
     def next_node(self) -> DemoNode:
         """Choose the node for the next request, as a load balancer does."""
         available = [node for node in self.nodes if node.is_available or len(self.nodes) == 1]
+        # The next node can be drained before a poll has shown that the previous one is back.
+        available = available or [node for node in self.nodes if node.is_in_rotation]
         if not available:
             raise DemoError("no node accepts requests")
         node = available[next(self._turns) % len(available)]
