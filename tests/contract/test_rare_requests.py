@@ -27,6 +27,7 @@ from tests.contract.stage import (
     acting,
     admit,
     attach,
+    clock_ms,
     commit,
     formed,
     serves,
@@ -105,6 +106,19 @@ async def test_stamps_of_another_server_process_are_not_used_again(server):
         await side.raw.hset(about, "process", "an earlier one")
         (second,) = (await side.store.call(write)).stamps
         assert second > first + 1
+
+
+async def test_no_stamp_of_a_lost_collection_is_used_again(server):
+    """No node runs here, because each commit of a master would restore the cluster's true age."""
+    async with server, staged(server, "rare") as stage:
+        await formed(stage)
+        side, origin = stage.side, Origin("a", 1, "g", stage.state.record.raised_revision)
+        write = Write(origin, "notes", (Put("monday", "1.0", b"x"),))
+        (lost,) = (await side.store.call(write)).stamps
+        await side.raw.hset(side.keys.record, "created_at_ms", clock_ms() - 100_000)
+        assert await side.raw.delete(*side.keys.data("notes"))
+        (second,) = (await side.store.call(write)).stamps
+        assert second > lost + 90_000
 
 
 async def test_a_server_that_requires_a_replica_is_never_taken_for_one_without(server):

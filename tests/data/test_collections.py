@@ -100,16 +100,6 @@ async def test_the_loss_of_all_shared_data_is_logged(own_server, tmp_path, caplo
     await cluster.aclose()
 
 
-async def test_no_stamp_of_a_lost_collection_is_used_again(cluster, server):
-    notes = (await cluster.start("a", "2.0", register_2)).collection("notes")
-    lost = await notes.put("k", note("one"))
-    async with Redis.from_url(server.url, decode_responses=True) as client:
-        await client.hincrby(f"pu:{{{cluster.name}}}:record", "created_at_ms", -100_000)
-        found = [key async for key in client.scan_iter(f"pu:{{{cluster.name}}}:*:notes")]
-        assert await client.delete(*found)
-    assert await notes.put("k", note("two")) > lost + 100_000
-
-
 async def answered(request, *given):
     """Repeat a request while the server restarts."""
     while True:
