@@ -13,6 +13,8 @@ import pytest
 
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
+from tests.support.system import is_alive
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -46,11 +48,7 @@ async def wait_for_lines(agents, name, *lines, timeout_s=120):
 
 
 async def gone(process_id):
-    async def ended():
-        stat = Path(f"/proc/{process_id}/stat")
-        return not stat.exists() or stat.read_text().rpartition(")")[2].split()[0] == "Z"
-
-    await eventually(ended)
+    await until(lambda: not is_alive(process_id))
 
 
 async def form(agents, *names, **settings):

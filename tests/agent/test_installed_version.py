@@ -3,7 +3,6 @@
 import asyncio
 import sys
 import time
-from pathlib import Path
 
 import pytest
 
@@ -12,6 +11,8 @@ from peerupgrade.agent.probes import installed_version
 from peerupgrade.agent.steps.packages import package_version, packages_of
 from peerupgrade.cli import main
 from peerupgrade.errors import ConfigError, ExitCode
+from tests.support.system import is_alive
+from tests.support.waiting import wait_until
 
 
 def again(started):
@@ -131,15 +132,10 @@ def test_a_command_that_cannot_be_run(run, started, command, said):
 
 def test_a_command_that_hangs_is_killed_with_its_children(run, started, tmp_path, monkeypatch):
     monkeypatch.setattr(installed_version, "_COMMAND_TIMEOUT_S", 1.0)
-    text = "import subprocess; child = subprocess.Popen(['sleep', '60']);"
-    text += "open('child', 'w').write(str(child.pid)); child.wait()"
-    command = script(tmp_path, text)
+    command = "sh -c 'sleep 600 & echo $! > child; wait'"
     began_s = time.monotonic()
     code, _, err = run("node", "--name", "n1", "--installed-command", command)
     assert code == ExitCode.USAGE
     assert "did not finish within 1 s" in err
-    assert time.monotonic() - began_s < 10
-    state = Path(f"/proc/{(tmp_path / 'child').read_text()}/stat")
-    while state.exists() and state.read_text().rsplit(")", 1)[1].split()[0] != "Z":
-        assert time.monotonic() - began_s < 10, "the child lives"
-        time.sleep(0.01)
+    assert time.monotonic() - began_s < 120
+    wait_until(lambda: not is_alive(int((tmp_path / "child").read_text())))

@@ -4,6 +4,7 @@ import asyncio
 import os
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -27,7 +28,7 @@ async def test_an_ended_process_that_nobody_asks_for_is_reaped(monkeypatch):
 
 
 IN_A_CONTAINER = """
-sh -c 'for _ in 1 2 3; do setsid sleep 0.1 & done'
+sh -c 'for _ in 1 2 3; do setsid sleep 600 & done'
 exec "$0" node --name n1 --installed 1.0 --quarantine-s 0 --state-dir "$1" --store redis://127.0.0.1:1
 """
 
@@ -40,14 +41,23 @@ def test_the_agent_does_so_as_process_1(tmp_path):
     with (tmp_path / "log").open("w") as log:
         outer = subprocess.Popen([*container, *script], stdout=log, stderr=log)
     try:
-        wait_until(lambda: len(ended_in(outer)) == 3)
-        wait_until(lambda: not ended_in(outer))
+        # Until the agent has replaced the shell, the shell would reap them.
+        wait_until(lambda: (tmp_path / "state").exists() and len(orphans_in(outer)) == 3)
+        orphans = orphans_in(outer)
+        for orphan in orphans:
+            orphan.kill()
+        wait_until(lambda: not any(psutil.pid_exists(orphan.pid) for orphan in orphans))
+        assert outer.poll() is None
     finally:
         outer.kill()
         outer.wait()
 
 
-def ended_in(outer):
-    """The processes that have ended in a container, and that nobody has asked for."""
-    inside = psutil.Process(outer.pid).children(recursive=True)
-    return [one for one in inside if one.status() == psutil.STATUS_ZOMBIE]
+def orphans_in(outer):
+    """The processes in a container whose parent has ended and left them to process 1."""
+    orphans = []
+    for process in psutil.Process(outer.pid).children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            if process.name() == "sleep":
+                orphans.append(process)
+    return orphans

@@ -4,7 +4,6 @@ import asyncio
 import os
 import signal
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -13,6 +12,7 @@ from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
+from tests.support.system import is_alive
 
 pytestmark = pytest.mark.asyncio
 
@@ -111,12 +111,5 @@ async def test_a_command_ends_with_the_process_that_runs_it(tmp_path):
             await asyncio.sleep(0.02)
         process.kill()
         await process.wait()
-        while _runs(int(pid.read_text())):
+        while is_alive(int(pid.read_text())):
             await asyncio.sleep(0.02)
-
-
-def _runs(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z"
-    except FileNotFoundError:
-        return False

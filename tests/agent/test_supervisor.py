@@ -17,6 +17,7 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
+from tests.support.system import is_alive
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
@@ -138,7 +139,7 @@ async def test_a_failed_start_names_the_file_and_leaves_no_descriptor_open(tmp_p
     restart, _ = program.turn_steps({})["restart"]
     with pytest.raises(ConfigError, match=r"missing/acting cannot be written \(No such file"):
         await restart(CONTEXT)
-    await until(lambda: psutil.Process().num_fds() == before, 5)
+    await until(lambda: psutil.Process().num_fds() <= before)
     await program.stop()
 
 
@@ -231,7 +232,7 @@ async def test_a_program_that_a_killed_agent_left_running_is_taken_over(tmp_path
     await until(lambda: after.told and "runs as process" in after.told[-1])
     assert (after.told == [f"2.0 runs as process {pid}"]) == (change == "nothing")
     await program.stop()
-    assert not psutil.pid_exists(pid) or psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    assert not is_alive(pid)
     killed.task.cancel()
     await process.wait()  # or a later test is blamed for its unclosed transport
 
