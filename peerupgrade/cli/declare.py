@@ -7,7 +7,8 @@ and importing every command would take longer than most of them run.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from inspect import iscoroutinefunction
+from typing import Any, NamedTuple, TypeVar, cast
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -43,6 +44,11 @@ def command(
 
     def declare(run: _F) -> _F:
         DECLARED.append(Declared(words, run, responds, prints, deprecated))
-        return run
+        if not iscoroutinefunction(run):
+            return run
+        # Imported here, because it loads asyncio, which the other commands do not need.
+        from peerupgrade.cli.terminal.interruption import woken_by_signals
+
+        return cast("_F", woken_by_signals(run))
 
     return declare

@@ -1,4 +1,4 @@
-"""Orderly interruption of commands that start processes."""
+"""Lets signals end a command without delay, and without leaving a process behind."""
 
 from __future__ import annotations
 
@@ -6,11 +6,50 @@ import asyncio
 import signal
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from functools import wraps
+from threading import current_thread, main_thread
+from typing import Any, ParamSpec, TypeVar
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+def woken_by_signals(
+    run: Callable[P, Coroutine[Any, Any, T]],
+) -> Callable[P, Coroutine[Any, Any, T]]:
+    """Decorator: make every signal wake the event loop in which a command runs.
+
+    Otherwise, a Ctrl-C that arrives just before the loop begins to wait has no effect until the
+    next event or timer, which can be many seconds away.
+    """
+
+    @wraps(run)
+    async def woken(*args: P.args, **kwargs: P.kwargs) -> T:
+        if current_thread() is main_thread():
+            # Once a loop handles one signal, all of them wake it. This one is ignored anyway.
+            asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
+        return await run(*args, **kwargs)
+
+    return woken
+
+
+@contextmanager
+def immediate_interruption() -> Iterator[None]:
+    """Let Ctrl-C raise KeyboardInterrupt in a call that blocks, such as reading an answer.
+
+    In a coroutine, Ctrl-C normally just cancels the task, which has no effect while it blocks.
+    """
+    previous = signal.getsignal(signal.SIGINT)
+    if not callable(previous) or current_thread() is not main_thread():
+        yield  # Ctrl-C is ignored, or cannot reach this thread
+        return
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, previous)
 
 
 @contextmanager

@@ -43,10 +43,14 @@ def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
     Raises:
         ConfigError: There is no terminal, or `may_ask` is False.
     """
+    # Imported here, because it loads asyncio, which several commands do not need.
+    from peerupgrade.cli.terminal.interruption import immediate_interruption
+
     if not (may_ask and sys.stdin is not None and sys.stdin.isatty()):
         raise ConfigError("nobody can be asked for a confirmation", hint="add --yes")
-    print(f"{plain(question)} [y/N] ", end="", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
+    with immediate_interruption():
+        print(f"{plain(question)} [y/N] ", end="", file=sys.stderr, flush=True)
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 class Outage:
