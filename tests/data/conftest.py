@@ -47,7 +47,7 @@ class Cluster:
         self.nodes = {}
 
     def settings(self, name, installed, **changes):
-        fast = {"quarantine_s": 0.0, "lock_ttl_s": 0.9, "on_stop": "stay"}
+        fast = {"quarantine_s": 0.0, "on_stop": "stay"}
         return peerupgrade.Settings(
             name=name,
             cluster=self.name,

@@ -170,7 +170,7 @@ async def test_a_node_without_codecs_names_one_that_has_them(cluster, rehearse):
 
 
 async def test_a_plan_rehearses_on_a_node_with_codecs(cluster, upgrade):
-    node = await with_records(cluster, register_2, 30, lock_ttl_s=3.0)
+    node = await with_records(cluster, register_2, 30)
     await cluster.nodes["old"].serve()
     await only_versions_block(cluster, "old", "new")
     before = await stored(node)
@@ -196,14 +196,14 @@ async def test_without_codecs_a_plan_uses_the_last_conversion(cluster, upgrade):
     def register_3(node):
         register_2(node).format("3.0", upgrade=lambda note: note)
 
-    old = await with_records(cluster, register_2, 30, lock_ttl_s=3.0)
+    old = await with_records(cluster, register_2, 30)
     cluster.nodes["old"].installed_changed("2.0")
 
     async def complete():
         return not (await old.operations.report()).blockers
 
     await cluster.until(complete)
-    await cluster.start("newest", "3.0", register_3, lock_ttl_s=3.0)
+    await cluster.start("newest", "3.0", register_3)
     await only_versions_block(cluster, "new")
     code, out, _ = await upgrade("plan", "--json", "--node", "new", version="3.0")
     (notes,) = json.loads(out)["collections"]
