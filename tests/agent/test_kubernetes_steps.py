@@ -200,7 +200,7 @@ async def test_a_template_that_no_controller_has_seen_completes_nothing(api, ste
     api.apply("2.0")
     api.is_observed = False
     asking = asyncio.create_task(steps.is_done(context("install")))
-    await asyncio.sleep(0.05)
+    await until(lambda: api.reads > 2)  # of the pod, and twice of the StatefulSet
     api.is_observed = True
     assert await asking is False
 
@@ -210,7 +210,7 @@ async def test_a_container_that_cannot_start_fails_the_verification(api, steps, 
     api.apply("2.0", waiting="ContainerCreating")
     api.make("myapp-0")
     verifying = asyncio.create_task(steps.verify(context("verify")))
-    await asyncio.sleep(0.05)
+    await until(lambda: api.reads > 1)
     assert not verifying.done()
     api.pods["myapp-0"]["waiting"] = reason
     with pytest.raises(ConfigError, match=f"myapp does not start: {reason}"):
@@ -231,9 +231,9 @@ async def test_an_image_may_come_late(api, steps):
     api.make("myapp-0")
     waits = []
     verifying = asyncio.create_task(steps.verify(context("verify", waits=waits)))
-    await asyncio.sleep(0.05)
-    api.pods["myapp-0"]["waiting"] = "ImagePullBackOff"
-    await asyncio.sleep(0.05)
+    await until(lambda: waits)
+    api.pods["myapp-0"]["waiting"], reads = "ImagePullBackOff", api.reads
+    await until(lambda: api.reads > reads + 1)
     api.pods["myapp-0"] |= {"waiting": "", "healthy": True}
     await verifying
     assert waits == ["not ready in pod myapp-0: myapp"], "each report extends the time limit"

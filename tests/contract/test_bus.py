@@ -320,11 +320,14 @@ async def test_a_store_that_refuses_writes_is_not_flooded(server, name, caplog, 
 
         writing = []
         task = asyncio.create_task(RedisBus(client, name).listen(receive, members=False))
+        async with asyncio.timeout(120):
+            while len(writing) < 2:
+                await asyncio.sleep(0.01)
         await asyncio.sleep(1.5)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
         await asyncio.gather(*writing)
-        assert 1 < len(writing) < 10  # after pauses that grow
+        assert len(writing) < 10  # after pauses that grow
         assert [text for text in caplog.messages if "fewer working replicas" in text] == (
             caplog.messages
         )

@@ -17,7 +17,6 @@ from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, 
 from peerupgrade.testing.memory import MemoryCluster
 
 TTL_S = 1.0
-TIMEOUT_S = 0.1  # of a call
 _LIBRARY_S = 2.0  # a client that tries again by itself takes longer; a busy machine does not
 UNANSWERED = LockReply(False, answered=False)
 
@@ -171,32 +170,30 @@ async def test_a_cancelled_call_leaves_nothing_behind(server, name):
         assert (await answered(lock, ExtendLock("m1", 60_000, 4))) == LockReply(True, 0, 4)
 
 
-_CALLS_MAX = 100  # a busy machine needs some
-
-
 class SlowLink(RedisLink):
     """Far away: connecting takes longer than a call may."""
 
-    connects = 0
+    def __init__(self, *args, **options):
+        super().__init__(*args, **options)
+        self.connects, self.arrives = 0, asyncio.Event()
 
     async def connect(self, **options):
         self.connects += 1
-        await asyncio.sleep(TIMEOUT_S * 2.5)
+        await self.arrives.wait()
         return await super().connect(**options)
 
 
 @pytest.mark.asyncio
 async def test_a_slow_connection_is_established_in_the_end(server, name):
     async with server:
-        link = SlowLink(parse_store_url(server.url), timeout_s=1.0, slot_key="x")
+        link = SlowLink(parse_store_url(server.url), timeout_s=10.0, slot_key="x")
         lock = RedisLockServer(link, name, ttl_s=TTL_S, is_store=False)
-        replies = [await lock.call(AcquireLock("m1", 60_000))]
-        while not replies[-1].granted and len(replies) < _CALLS_MAX:
-            replies.append(await lock.call(AcquireLock("m1", 60_000)))
+        for _ in range(3):
+            assert await lock.call(AcquireLock("m1", 60_000)) == UNANSWERED
+        assert link.connects == 1
+        link.arrives.set()
+        assert (await answered(lock, AcquireLock("m1", 60_000), within_s=120)).granted
         await lock.aclose()
-    assert replies[0] == UNANSWERED
-    assert replies[-1].granted
-    assert link.connects == 1
 
 
 @pytest.mark.asyncio

@@ -47,6 +47,7 @@ class KubernetesApi:
         errors: status codes of the next answers.
         reserved: names of pods for which a failed eviction has spent the budget.
         evicted: names of evicted pods, in order.
+        reads: how many GET requests it has answered.
     """
 
     def __init__(self, replace=None):
@@ -56,7 +57,7 @@ class KubernetesApi:
         self.is_observed, self.refusal_status = True, 201
         self.denial = self.answer = None
         self.errors, self.reserved, self.evicted = [], [], []
-        self.pods, self._tasks = {}, set()
+        self.pods, self._tasks, self.reads = {}, set(), 0
         objects = [one for one in yaml.safe_load_all(MANIFEST.read_text()) if one is not None]
         self.services = {
             one["metadata"]["name"]: one["spec"] for one in objects if one["kind"] == "Service"
@@ -141,6 +142,7 @@ class KubernetesApi:
             return _status(
                 403, f'{resource} "{name}" is forbidden: User "{user}" cannot {verb} resource'
             )
+        self.reads += verb == "get"
         return await handler(request)
 
     async def _pod(self, request):
