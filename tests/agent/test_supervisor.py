@@ -217,8 +217,7 @@ async def started(tmp_path, settings, node):
 async def test_a_program_that_a_killed_agent_left_running_is_taken_over(tmp_path, change):
     settings, node = AgentSettings(run=RUN, run_stop_s=5.0), Away()
     killed = await started(tmp_path, settings, node)
-    process = killed._run.process
-    pid = process.pid
+    pid = killed._run.process.pid
     changed = AgentSettings(run=RUN.replace("60", "61")) if change == "command" else settings
     program, after = Supervisor(changed, tmp_path / "acting", _reads), Away()
     after.state = NodeState.STARTING
@@ -233,8 +232,7 @@ async def test_a_program_that_a_killed_agent_left_running_is_taken_over(tmp_path
     assert (after.told == [f"2.0 runs as process {pid}"]) == (change == "nothing")
     await program.stop()
     assert not is_alive(pid)
-    killed.task.cancel()
-    await process.wait()  # or a later test is blamed for its unclosed transport
+    await killed.stop()  # it was not really killed, and may have started the program again
 
 
 async def test_a_program_runs_beside_an_unconfirmed_node(tmp_path):
