@@ -1,5 +1,6 @@
 """The files that contributors rely on: the workflow, the pinned versions, the check for leaks."""
 
+import os
 import subprocess
 import sys
 import tomllib
@@ -54,3 +55,23 @@ def test_a_socket_that_is_left_open_fails_its_own_test(tmp_path, holder):
     failures = [line for line in done.stdout.splitlines() if line.startswith(("ERROR", "FAILED"))]
     assert len(failures) == 1, done.stdout
     assert "test_guilty" in failures[0]
+
+
+def test_temporary_files_that_another_run_removes_do_not_fail_the_tests(tmp_path):
+    """Runs that end together all remove the same old directories, and get in each other's way."""
+    (tmp_path / "test_late.py").write_text(
+        "import errno, os\n"
+        "def not_empty(*_, **__):\n    raise OSError(errno.ENOTEMPTY, 'Directory not empty')\n"
+        "def test_passes(tmp_path_factory):\n"
+        "    (tmp_path_factory.getbasetemp().parent / 'garbage-of-another-run').mkdir()\n"
+        "    os.rmdir = not_empty\n"
+    )
+    options = ["-p", "no:cacheprovider", "-c", ROOT / "pyproject.toml"]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", *options, tmp_path / "test_late.py"],
+        env={**os.environ, "PYTEST_DEBUG_TEMPROOT": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
