@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from peerupgrade.core.messages.replies import Attached, Claimed, Refused, View
+from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Refused, View
 from peerupgrade.core.messages.requests import Admit, Attach, Claim, Init
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.member import MembershipState, Tombstone
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
@@ -68,6 +68,32 @@ def test_a_node_that_attached_without_a_registration_stays_forgotten(registratio
     registrations.forgotten = {("a", 1): 0}
     attach(registrations, world, member("a"))
     assert ("a", 1) in registrations.forgotten
+
+
+@pytest.mark.parametrize(
+    ("how", "is_lost", "stays_out"),
+    [
+        ("admitted", True, False),
+        ("attached as a new start", True, False),
+        ("attached as the excluded start", True, True),
+        ("admitted", False, True),
+        ("attached as a new start", False, True),
+    ],
+)
+def test_only_a_new_start_may_get_a_registration_whose_exclusion_was_lost(
+    registrations, world, how, is_lost, stays_out
+):
+    node = member("a", incarnation=1 if "excluded" in how else 0)
+    registrations.excluded = {(node.token, 1)}
+    if not is_lost:
+        world.store.state.excluded["a"] = Tombstone("a", 1, node.token, "ann", "gone", 0)
+    registrations.writes_lost(world.store)
+    if how == "admitted":
+        request = Admit("a", node.token, (), 0, "g", 1, V("1.0"), V("1.0"))
+        serve(registrations, world, request, Admitted(1, node.membership, "", 1, view(world)))
+    else:
+        attach(registrations, world, node)
+    assert bool(registrations.excluded) is stays_out
 
 
 @pytest.mark.parametrize(("operating", "forgotten"), [("1.0", True), ("1.1", False)])

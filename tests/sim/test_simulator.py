@@ -103,6 +103,7 @@ def test_seeds_that_once_failed(seed, what):
         (56101990, "a member was excluded before its restart, and was then started by hand"),
         (56104297, "a new machine was blamed for a release that its predecessor had installed"),
         (57101787, "the undoing of an aborted downgrade was taken for an upgrade"),
+        (58103014, "the store lost the exclusion of a start that never learned of its admission"),
         (56100929, "between two wipes, another cluster left newer records in the partitions"),
         (43000611, "a node wakes up with a slot that was wiped from a store with a replica"),
     ],

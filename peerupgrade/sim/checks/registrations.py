@@ -36,6 +36,7 @@ class Registrations:
         members: The incarnation of each member, by name.
         excluded: The identifying token and the incarnation of every process that was removed from
             the cluster by force.
+        lost_exclusions: Those of them whose exclusion the store has lost.
         losses: How often the store has lost writes.
         forgotten: The registrations that the store has lost or replaced, each with the value of
             `losses` when that happened.
@@ -49,6 +50,7 @@ class Registrations:
 
     members: dict[str, int] = field(default_factory=dict)
     excluded: set[tuple[str, int]] = field(default_factory=set)
+    lost_exclusions: set[tuple[str, int]] = field(default_factory=set)
     left: set[tuple[str, int]] = field(default_factory=set)
     losses: int = 0
     forgotten: dict[tuple[str, int], int] = field(default_factory=dict)
@@ -58,6 +60,8 @@ class Registrations:
     def writes_lost(self, store: SimStore) -> None:
         """Count a loss of writes, and mark the members that the store has lost as forgotten."""
         self.losses += 1
+        kept = {(note.token, note.incarnation) for note in store.state.excluded.values()}
+        self.lost_exclusions = self.excluded - kept
         self._forget_missing(store)
 
     def _forget_missing(self, store: SimStore) -> None:
@@ -82,12 +86,15 @@ class Registrations:
             ) if store is not current:
                 self.members[name] = incarnation
                 self.forgotten.setdefault((name, incarnation), self.losses)
-            case Admit(id=name), Admitted(incarnation=incarnation):
+            case Admit(id=name, token=token), Admitted(incarnation=incarnation):
+                self._joined_anew(token, incarnation)
                 if name in self.members:  # a copy of a running node takes its place
                     self.forgotten.setdefault((name, self.members[name]), self.losses)
                     self.replaced.add((name, self.members[name]))
                 self._registered(name, incarnation)
             case Attach(member=member), Attached(incarnation=incarnation):
+                if member.incarnation != incarnation:
+                    self._joined_anew(member.token, incarnation)
                 self._attached(store, member, incarnation)
             case Admit(id=name), Refused() if name not in store.state.members:
                 self.members.pop(name, None)  # it was on standby until a verified store refused it
@@ -103,6 +110,16 @@ class Registrations:
                     self.excluded.add((tombstone.token, tombstone.incarnation))
             case _:
                 pass
+
+    def _joined_anew(self, token: str, incarnation: int) -> None:
+        """Accept a new start that has got the registration of an excluded one.
+
+        A node that dies before it learns of its admission uses the same token at its next start.
+        If the store has lost the exclusion in between, it gives that start the same incarnation,
+        too. The start is admitted by the usual rules, and the excluded one has never operated.
+        """
+        if (token, incarnation) in self.lost_exclusions:
+            self.excluded.discard((token, incarnation))
 
     def _registered(self, name: str, incarnation: int) -> None:
         self.members[name] = incarnation
