@@ -16,7 +16,14 @@ from random import Random
 
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.model.checks import Check
-from peerupgrade.sim.faults import FAULTS, FIRST_FAULTS, GIVEN_UP, LATER_FAULTS, Injection
+from peerupgrade.sim.faults import (
+    FAULTS,
+    FIRST_FAULTS,
+    GIVEN_UP,
+    LATER_FAULTS,
+    PUT_BACK_IN_BAKE,
+    Injection,
+)
 from peerupgrade.sim.machines.kernel import WorldConfig
 from peerupgrade.sim.world import World
 
@@ -41,6 +48,8 @@ _PLATFORM_FAULTS = re.compile(
     "|program un|step before|messages|one node|pub/sub|store|replica|lock server|installed newer"
     "|release skip|left and|master res|hold|excluded by|downgraded|older release"
 )
+_PUTS_BACK = 0.5  # share of platforms that roll back during a bake time
+_PUT_BACK_S = (14.0, 22.0, 30.0)
 
 # Among all faults a rollout rarely gets as far as a takeover. So these seeds have only those faults
 # that concern it, and leave upgrades to rollouts.
@@ -147,16 +156,24 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
     ]
     plan += list(_draw_later_faults(seed, len(plan)))
     if _is_platform(seed):
-        return [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
+        kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
+        if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:
+            return kept
+        return kept + _at_times(PUT_BACK_IN_BAKE, _PUT_BACK_S, len(plan), rng)
     if _is_about_takeovers(seed):
         kept = [
             event for event in plan if event.kind == START or _TAKEOVER_FAULTS.match(event.kind)
         ]
-        return kept + [
-            Happening(len(plan) + index, GIVEN_UP, at_s, rng.getrandbits(64))
-            for index, at_s in enumerate(_GIVEN_UP_S)
-        ]
+        return kept + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
     return plan
+
+
+def _at_times(kind: str, times_s: Sequence[float], number: int, rng: Random) -> list[Happening]:
+    """Plan a fault of one kind at each of these times, numbered from `number` on."""
+    return [
+        Happening(number + index, kind, at_s, rng.getrandbits(64))
+        for index, at_s in enumerate(times_s)
+    ]
 
 
 def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:

@@ -39,6 +39,14 @@ def test_every_seed_keeps_the_invariants_and_converges():
     assert campaign.never_exercised == []
 
 
+@pytest.mark.parametrize(("seed", "when"), [(97, "before"), (20, "after")])
+def test_masters_fail_while_they_declare_a_bake_time_void(seed, when):
+    """Random faults alone get there about once in five thousand seeds."""
+    outcome = run_seed(seed, 5)
+    assert outcome.problem == ""
+    assert outcome.sprung[f"{when} commit bake void"]
+
+
 def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     """An invariant that any four operating nodes break needs no fault."""
     broken = lambda operating: "S7: broken" if len(operating) == 4 else None  # noqa: E731

@@ -101,10 +101,13 @@ LATER_FAULTS: Mapping[str, Fault] = {
     "program refused a downgrade": operator_faults.refuse_downgrade,
 }
 
-GIVEN_UP = "takeover given up"  # never drawn: `seed_plan` puts it into some seeds
+# These are never drawn: `seed_plan` puts them into the seeds in which they can happen.
+GIVEN_UP = "takeover given up"
+PUT_BACK_IN_BAKE = "put back during the bake time"
 
 FAULTS: Mapping[str, Fault] = {
     **FIRST_FAULTS,
     **LATER_FAULTS,
     GIVEN_UP: operator_faults.give_up_a_takeover,
+    PUT_BACK_IN_BAKE: operator_faults.put_back_while_baking,
 }

@@ -49,6 +49,7 @@ _ROLLOUT_POINTS = _around(
     DecisionKind.PROBATION_PASSED,
     DecisionKind.PROBATION_WITHDRAWN,
 )
+_VOID_POINTS = _around(DecisionKind.BAKE_VOID)
 _LEVEL_POINTS = _around(DecisionKind.LEVEL_RAISED)
 _REPARTITION_POINTS = _around(
     DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
@@ -69,7 +70,7 @@ _REINSTALLS = 0.5  # probability that a downgrade includes the older version
 _BACK = 0.2  # probability that a rollout returns to the acting version
 _NEWER_LEVELS = 2  # protocol levels above that of this release
 _ASKS = 60  # how often an operator asks for a downgrade or a rollout before giving up
-_WATCHES = 50  # how often an operator looks for the moment to give up
+_WATCHES = 50  # how often an operator looks for the moment to give up or to roll back
 
 
 @on_a_machine
@@ -116,6 +117,25 @@ def put_back(fault: Injection) -> bool:
     if fault.rng.random() < _REGRETS:
         fault.later(0.1, 8.0, lambda: _replace(fault, machine, max(machine.version, newer)))
     return True
+
+
+def put_back_while_baking(fault: Injection) -> bool:
+    """Wait until a bake time runs, and then install an older release, as a platform may do.
+
+    A bake time is so short that a rollback at a random time almost never meets it. Always return
+    True, which means that the fault was injected.
+    """
+    _put_back_when_baking(fault, _WATCHES)
+    return True
+
+
+def _put_back_when_baking(fault: Injection, looks: int) -> None:
+    record = fault.world.store.state.record
+    if record is not None and record.bake is not None and not record.bake.is_over:
+        arm_at(fault, fault.rng.choice(_VOID_POINTS))
+        put_back(fault)
+    elif looks:
+        fault.later(0.1, 0.2, partial(_put_back_when_baking, fault, looks - 1))
 
 
 def _replace(fault: Injection, machine: Machine, version: int) -> None:
