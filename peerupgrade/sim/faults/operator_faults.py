@@ -54,8 +54,10 @@ _LEVEL_POINTS = _around(DecisionKind.LEVEL_RAISED)
 _REPARTITION_POINTS = _around(
     DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
 )
+_MOVE_POINTS = ("before moverecords", "after moverecords")
 _LEAVE_POINTS = ("before leave", "after leave")
 _ARMED = 0.5  # probability that something happens at one of them
+_MOVE_ARMED = 0.1  # the same while documents are moved
 _BLIND = 0.05  # probability that an operator who is refused asks the store itself
 _REGRETS_SPOILED = 0.8  # probability that a rollout with spoiled installations is rolled back
 _REGRETS, _SIGHUPS = 0.4, 0.7  # probabilities after an older release was installed
@@ -223,6 +225,8 @@ def repartition(fault: Injection) -> bool:
     is_accepted = world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
     if is_accepted:  # always, because these points need a replica that is missing, too
         arm_at(fault, fault.rng.choice(_around(DecisionKind.REPARTITION_REPEATED)))
+        if fault.rng.random() < _MOVE_ARMED:
+            arm_at(fault, fault.rng.choice(_MOVE_POINTS))
     return is_accepted
 
 
