@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
-__version__ = "0.2.0.dev2"
+__version__ = "0.2.0.dev3"
 
 __all__ = [
     "BuiltInSteps",
