@@ -9,7 +9,9 @@ import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
+from hashlib import blake2b
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
 from typing import Any, TypeAlias
 
 from peerupgrade.errors import ConfigError
@@ -177,6 +179,20 @@ def to_text(address: tuple[Any, ...]) -> str:
     """Format the address of a socket as `host:port`."""
     host, port = address[0].removeprefix(_MAPPED), address[1]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def loopback_id() -> str:
+    """Return a text that is equal for two processes only if they share a loopback interface.
+
+    Neither the host name nor the machine id can tell: cloned machines and network namespaces share
+    them. The host name is used only on systems without `/proc`.
+    """
+    try:
+        boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
+        place = f"{boot} {Path('/proc/self/ns/net').readlink()}"
+    except OSError:
+        place = socket.gethostname()
+    return blake2b(place.encode(errors="replace"), digest_size=8).hexdigest()
 
 
 def is_local(host: str) -> bool:

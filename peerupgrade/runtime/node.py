@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from msgspec.structs import replace
 
 from peerupgrade import __version__
-from peerupgrade.adapters.addresses import resolve
+from peerupgrade.adapters.addresses import loopback_id, resolve
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
@@ -48,6 +48,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Origin, Request
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.networks import network_of
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Behaviour, Version
@@ -286,6 +287,7 @@ class Node(OldNode):
             restarts=application.turns.restarts,
             prepares=application.turns.prepares,
             gossip=gossiping.address if gossiping else "",
+            loopback=loopback_id(),
             is_new_cluster=ports.is_new_cluster,
             is_store_intact=ports.is_store_intact,
             store=ports.store_place,
@@ -308,7 +310,8 @@ class Node(OldNode):
     async def _gossip_config(self, transport: Transport | None) -> GossipConfig | None:
         if transport is None:
             return None
-        return GossipConfig(transport.address, tuple(await resolve(self.settings.join)))
+        address, join = transport.address, tuple(await resolve(self.settings.join))
+        return GossipConfig(address, join, network=network_of(address, loopback_id()))
 
     def expect_startup(self) -> None:
         """Keep the acting version from rising until the application has finished starting.

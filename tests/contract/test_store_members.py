@@ -300,6 +300,15 @@ class TestSeeds:
         assert drawn == {f"127.0.0.1:{number}" for number in range(1, 12)}
 
     @pytest.mark.asyncio
+    async def test_never_lead_to_the_loopback_of_another_machine(self, stage):
+        places = {"127.0.0.1:1": "one", "[::1]:2": "two", "192.0.2.1:3": "one", "127.0.0.1:4": ""}
+        joins = (admit(at[-1], at, gossip=at, loopback=place) for at, place in places.items())
+        await formed(stage, V1, *joins)
+        for network, ports in {"one": "14", "two": "24", "*": "34", "": "1234"}.items():
+            found = await stage.side.store.call(FindSeeds("new", 0, network))
+            assert {address[-1] for address in found.addresses} == set(ports)
+
+    @pytest.mark.asyncio
     async def test_a_member_keeps_its_gossip_address_during_a_verification(self, stage):
         await formed(stage, V1, admit("a", "a1", gossip="127.0.0.1:1"), admit("b", "b1"))
         await stage.change_identity()

@@ -26,10 +26,12 @@ _ANSWER_S = 5.0  # how long a member may take to answer an introduction
 class Discovery:
     """A node's search for other nodes to exchange pings and news with (gossip).
 
-    `join` has the addresses from the node's settings. Further addresses come from the store.
+    `join` has the addresses from the node's settings. Further addresses come from the store, but
+    only those in the node's own `network`.
     """
 
     join: tuple[str, ...] = ()
+    network: str = ""
     is_introduced: bool = False  # another node has sent its table
     _is_searching: bool = False
     _search_not_before_s: float = 0.0
@@ -53,7 +55,8 @@ class Discovery:
         if not self._is_searching or now < self._search_not_before_s:
             return []
         self._search_not_before_s = now + _SEARCH_S
-        return [CallStore(Requester.GOSSIP, FindSeeds(node_id, rng.getrandbits(32)), 0)]
+        request = FindSeeds(node_id, rng.getrandbits(32), self.network)
+        return [CallStore(Requester.GOSSIP, request, 0)]
 
     def found_addresses(self, now: float, reply: Reply) -> tuple[str, ...]:
         """Return the gossip addresses to try: the configured ones, and those from the store.
@@ -86,8 +89,13 @@ class Discovery:
         """
         if now < self._introduce_not_before_s:
             return {}, []
-        here = (member for member in members.values() if member.gossips_here(unverified_since_ms))
-        unknown = {member.id: member.gossip for member in here if member.id not in known}
+        unknown = {
+            member.id: member.gossip
+            for member in members.values()
+            if member.id not in known
+            and member.gossips_here(unverified_since_ms)
+            and member.gossips_in(self.network)
+        }
         silent = [members[name] for name in unknown if name in self._introduced]
         is_first = len(unknown) > len(silent)
         self._introduce_not_before_s = now + (_ANSWER_S if is_first else _INTRODUCTION_S)

@@ -67,11 +67,13 @@ class GossipConfig(Struct, frozen=True):
         address: The `host:port` at which the node is reached; "" if it does not gossip.
         join: The addresses of other nodes to try, in addition to those from the store.
         interval_s: The time from one ping to the next. All other times depend on it.
+        network: The network of `address`; see `networks`. Members of other networks are ignored.
     """
 
     address: str = ""
     join: tuple[str, ...] = ()
     interval_s: float = 0.5
+    network: str = ""
 
 
 @dataclass(slots=True)
@@ -107,7 +109,7 @@ class Gossip:
 
     def __post_init__(self) -> None:
         self.detector = Detector(self.config.interval_s, self.rng)
-        self.discovery = Discovery(self.config.join)
+        self.discovery = Discovery(self.config.join, self.config.network)
 
     # --- this node --------------------------------------------------------------------------------
 

@@ -30,6 +30,7 @@ class NodeConfig(Struct, frozen=True):
     lease_margin_s: float = 1.0  # the longest guarded operation
     address: str = ""
     gossip: str = ""
+    loopback: str = ""  # the id of its loopback interface; see `networks`
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # Collections that the program can convert, each with the formats that it reads and writes.

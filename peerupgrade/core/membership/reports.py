@@ -137,6 +137,7 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
         "lease_ms": config.store_lease_ms,
         "address": config.address,
         "gossip": config.gossip,
+        "loopback": config.loopback,
         "zone": config.zone,
         "labels": config.labels,
         "collections": config.collections,

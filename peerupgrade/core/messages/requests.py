@@ -51,10 +51,12 @@ class FindSeeds(Struct, frozen=True):
     Attributes:
         id: The node that asks.
         draw: A random number, for stores that cannot draw one themselves.
+        network: The network in which the node gossips. Members of other networks are left out.
     """
 
     id: str
     draw: int
+    network: str = ""
 
 
 class Init(Struct, frozen=True):
@@ -90,6 +92,7 @@ class Admit(Struct, frozen=True):
     lease_ms: int = 0
     address: str = ""
     gossip: str = ""
+    loopback: str = ""  # as for `Member`
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)

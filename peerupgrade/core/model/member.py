@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.levels import LOWEST_LEVEL
+from peerupgrade.core.model.networks import may_be_same, network_of
 from peerupgrade.core.model.notes import HealthWait, SwitchObstacle, read_failure, read_wait
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
@@ -85,6 +86,8 @@ class Member(Struct, frozen=True):
     lease_until_ms: int = 0
     address: str = ""
     gossip: str = ""  # the `host:port` of its gossip; "" if it does not gossip
+    # The id of its loopback interface; see `networks`. Older releases leave it empty.
+    loopback: Annotated[str, levels.ANY] = ""
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # The collections that its program can convert, each with the formats that it knows.
@@ -120,6 +123,15 @@ class Member(Struct, frozen=True):
         """
         failure = read_failure(self.failure)
         return "" if failure is None else failure.detail
+
+    @property
+    def network(self) -> str:
+        """The network in which the member gossips; "" if unknown. See `networks`."""
+        return network_of(self.gossip, self.loopback)
+
+    def gossips_in(self, network: str) -> bool:
+        """True if the member gossips, and the nodes of `network` may contact it."""
+        return bool(self.gossip) and may_be_same(self.network, network)
 
     def gossips_here(self, unverified_since_ms: int) -> bool:
         """True if the member has a gossip address that can be trusted to belong to this cluster.

@@ -43,7 +43,8 @@ def seeds(tx: Transaction, request: FindSeeds) -> Reply:
     members = [member for member in tx.state.members.values() if member.gossips_here(since_ms)]
     at = request.draw % len(members) if members else 0
     drawn = (members[at:] + members[:at])[:_SEEDS]
-    return SeedsFound(tuple(member.gossip for member in drawn if member.id != request.id))
+    others = (member for member in drawn if member.id != request.id)
+    return SeedsFound(tuple(other.gossip for other in others if other.gossips_in(request.network)))
 
 
 def init(tx: Transaction, request: Init) -> Reply:
@@ -157,6 +158,7 @@ def _admitted_member(
         lease_until_ms=tx.now_ms + request.lease_ms if request.lease_ms else 0,
         address=request.address,
         gossip=request.gossip,
+        loopback=request.loopback,
         zone=request.zone,
         labels=request.labels,
         collections=request.collections,

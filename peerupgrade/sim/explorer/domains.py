@@ -154,6 +154,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Hold.by, Hold.reason, Hold.at_ms,
         UpgradeInProgress.started_at_ms,
         Member.id, Member.joined_at_ms, Member.changed_at_ms, Member.health_since_ms,
+        Member.loopback, NodeConfig.loopback, Admit.loopback,
         Member.address, Member.gossip, Member.zone, Member.labels, Member.collections,
         Member.steps, Member.prepares, Member.preparation, Member.delays_ms, Report.delays_ms,
         Tombstone.id, Tombstone.by, Tombstone.reason, Tombstone.at_ms,

@@ -99,6 +99,7 @@ replace_member(known, {
   lease_until_ms = lease_until(request.lease_ms),
   address = request.address,
   gossip = request.gossip,
+  loopback = request.loopback,
   zone = request.zone,
   labels = request.labels,
   collections = request.collections,
