@@ -4,7 +4,8 @@ Up to twenty nodes each have their own process; more share a few. They gossip an
 agents do. Five real agents are measured, too.
 
 The master extends its lock on the store three times per ttl, and the script of the store sends the
-heartbeat to all nodes. All other commands are attributed to the nodes.
+heartbeat to all nodes. It also reads the check-ins. All other commands are attributed to the nodes,
+which may send one in five seconds.
 """
 
 from __future__ import annotations
@@ -30,15 +31,15 @@ TAKES = ("nodes", "processes", "store")
 GOALS = (
     Goal("agent_cpu_share", at_most=0.005),
     Goal("agent_memory_mib", at_most=60.0),
-    Goal("store_commands_per_node_s_5", at_most=0.0),
-    Goal("store_commands_per_node_s_200", at_most=0.0),
+    Goal("store_commands_per_node_s_5", at_most=0.2),
+    Goal("store_commands_per_node_s_200", at_most=0.2),
 )
 _NODES = (5, 20, 50, 100, 200)
 _PROCESSES = 4
 _SETTLE_S, _LENGTH_S = 8.0, 25.0
 _AGENTS = 5
 _TTL_S = 3.0
-_OF_MASTER_PER_S = 3 / _TTL_S  # extensions of the lock
+_OF_MASTER_PER_S = 3 / _TTL_S + 1 / 15  # extensions of the lock, and reads of the check-ins
 
 
 async def run(run: Run) -> Figures:

@@ -154,6 +154,11 @@ class Traffic:
     unsent: Counter[SendFault] = field(default_factory=Counter)
     refused: Counter[FrameFault] = field(default_factory=Counter)
 
+    @property
+    def wrong_keys(self) -> int:
+        """The number of packets that were refused because their sender has another key, or none."""
+        return self.refused[FrameFault.UNKNOWN_KEY] + self.refused[FrameFault.PLAIN]
+
 
 class Transport(Protocol):
     """Carries gossip packets, which may be lost, duplicated, delayed or reordered.

@@ -167,7 +167,7 @@ class _Latest:
         master = record.master if record is not None else ""
         for name in {**stored, **sightings}:
             heartbeat = sightings[name].heartbeat if name in sightings else None
-            facts = (stored.get(name), heartbeat, name == master, *common)
+            facts = (stored.get(name), heartbeat, report.liveness.of(name), name == master, *common)
             known = self._members.get(name)
             if known is None or known[0] != facts:
                 response = member_response(name, report, record, gossip)

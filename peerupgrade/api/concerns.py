@@ -114,8 +114,8 @@ def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headl
 
     The summary names members that are not serving, if there are any.
     """
-    # A suspected member does not count as down: gossip suspects a healthy node now and then, and
-    # decides within seconds.
+    # A suspected member does not count as down: that happens to a healthy node now and then, and
+    # is decided within seconds.
     down = [
         member
         for member in members
@@ -141,9 +141,10 @@ def _state_text(state: str, names: Sequence[str]) -> str:
 def _may_pass(member: Member, now_ms: int | None) -> bool:
     """True if a member's outage is probably planned or brief, so that nobody needs to act.
 
-    That is so if it has permission to be down (a slot), or may just be restarting.
+    That is so if it has permission to be down (a slot), may just be restarting, or is a dead
+    container, which the cluster forgets by itself.
     """
-    if member.has_slot:
+    if member.has_slot or (member.state, member.policy) == ("failed", "serve"):
         return True
     is_recent = now_ms is not None and now_ms < (member.state_since_ms or 0) + _RESTART_MS
     return is_recent and member.state != "unhealthy"

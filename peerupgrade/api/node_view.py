@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import OperatorRequest, Resolve
 from peerupgrade.core.model.record import ClusterRecord
@@ -38,6 +39,7 @@ class ClusterReport:
         note: Why the report is not live, or what is wrong with the store; otherwise empty.
         snapshot: The contents of the store, or None if it has never answered.
         now_ms: The time on the store's clock, estimated while the store does not answer.
+        liveness: Which members are alive.
     """
 
     blockers: tuple[Blocker, ...]
@@ -46,6 +48,7 @@ class ClusterReport:
     note: str
     snapshot: Snapshot | None
     now_ms: int
+    liveness: Liveness = ALL_ALIVE
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +107,7 @@ class NodeView(Protocol):
     def live(self) -> bool: ...
     async def report(self) -> ClusterReport: ...
     def cached_report(self) -> ClusterReport: ...
+    async def call_roll(self) -> tuple[Snapshot, Liveness]: ...
     def gossip(self) -> GossipView | None: ...
     def traffic(self) -> Traffic | None: ...
     def measurements(self) -> tuple[Measurements, int]: ...

@@ -13,17 +13,19 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from peerupgrade import ports
-from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.api.node_view import ClusterReport, Finding
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.strategy import options_of
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.missing_members import last_heard_ms
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.explain.rollout_timeline import RolloutTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
@@ -45,6 +47,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
 
 _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
+_MISSING_STATES = {Verdict.SUSPECTED: "suspected", Verdict.DOWN: "failed"}
 
 
 def freshness(report: ClusterReport) -> dict[str, Any]:
@@ -187,14 +190,21 @@ def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
     )
 
 
-def why_response(report: ClusterReport, refused: Sequence[str] = ()) -> status.Why:
+def why_response(
+    report: ClusterReport, refused: Sequence[str] = (), warnings: Iterable[Finding] = ()
+) -> status.Why:
     """Build the response of `/v1/why`, which lists why an upgrade has not finished.
 
     `refused` has the error texts of notifications that could not be delivered, for example to a
     webhook.
     """
     blockers = _blockers(report.blockers)
-    return status.Why(**freshness(report), blockers=blockers, refused_notifications=tuple(refused))
+    return status.Why(
+        **freshness(report),
+        blockers=blockers,
+        refused_notifications=tuple(refused),
+        warnings=tuple(map(status.Finding.of, warnings)),
+    )
 
 
 def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
@@ -277,8 +287,7 @@ def member_response(
 ) -> members.Member:
     """Return the API form of one node: its versions, its state and whether it is reachable.
 
-    The store knows the members and their versions. Gossip, the packets that nodes send to each
-    other directly, shows which nodes are reachable. While the store does not answer, what a node
+    The store knows the members and their versions. While the store does not answer, what a node
     announces by gossip takes precedence over the last state read from the store.
     """
     snapshot = report.snapshot
@@ -294,8 +303,13 @@ def member_response(
         master=record is not None and name == record.master,
         **asdict(_reachability(seen, gossips=gossip is not None)),
     )
-    last_contact_ms = gossip.unreachable_since_ms(name, report.now_ms) if gossip is not None else 0
-    return _with_state(response, program_service(known) if known else None, last_contact_ms)
+    if known is not None and (missing := _MISSING_STATES.get(report.liveness.of(name))):
+        since_ms = last_heard_ms(known, gossip, report.now_ms)
+        return replace(response, state=missing, state_since_ms=since_ms)
+    if known is None and gossip is not None and response.gossip_state in _MISSING_STATES.values():
+        since_ms = gossip.unreachable_since_ms(name, report.now_ms)
+        return replace(response, state=response.gossip_state, state_since_ms=since_ms)
+    return _with_state(response, program_service(known) if known else None)
 
 
 def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
@@ -342,18 +356,14 @@ def _is_draining(member: Member) -> bool:
     return member.turn_progress is not None and member.turn_progress.step is TurnStep.DRAIN
 
 
-def _with_state(
-    member: members.Member, program: Service | None, last_contact_ms: int
-) -> members.Member:
-    """Return a member with its worst known state, such as "failed", and the time it began.
+def _with_state(member: members.Member, program: Service | None) -> members.Member:
+    """Return a member that is not missing with its worst known state, and the time it began.
 
     `program` is the condition of the member's program, or None if the store does not know the
-    member. `last_contact_ms` is when an unreachable member was last heard, or 0.
+    member.
     """
     state, since_ms = member.membership, member.changed_at_ms
-    if member.gossip_state in ("suspected", "failed"):
-        state, since_ms = member.gossip_state, last_contact_ms
-    elif state == "serving" and member.health is not None and program is Service.UNHEALTHY:
+    if state == "serving" and member.health is not None and program is Service.UNHEALTHY:
         state, since_ms = "unhealthy", member.health.since_ms or since_ms
     elif state == "serving" and member.drained:
         state = "drained"
@@ -494,7 +504,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
     return upgrade.Upgrade(
         **freshness(report),
         acting=_text(record.acting if record is not None else None),
-        rollout=_rollout(view, gossip) if view is not None else None,
+        rollout=_rollout(view, report.liveness, gossip) if view is not None else None,
         last_rollout=_ended(record.rollout_end if record is not None else None),
         last_task=_ended(record.task_end if record is not None else None),
         switch_pending=snapshot is not None and is_switch_pending(snapshot, report.now_ms),
@@ -522,23 +532,26 @@ def _warnings(view: RolloutView) -> tuple[str, ...]:
     return tuple(monitoring_warnings(pending, view.rollout.strategy, version))
 
 
-def _rollout(view: RolloutView, gossip: GossipView | None) -> upgrade.Rollout:
+def _rollout(view: RolloutView, liveness: Liveness, gossip: GossipView | None) -> upgrade.Rollout:
     return upgrade.Rollout.of(
         view.rollout,
         strategy=options_of(view.rollout.strategy),
         done=view.done,
         total=len(view.members),
         remaining_s=view.remaining_s,
-        members=(_rollout_member(part, gossip) for part in view.members),
+        members=(_rollout_member(part, liveness, gossip) for part in view.members),
     )
 
 
-def _rollout_member(part: MemberProgress, gossip: GossipView | None) -> upgrade.RolloutMember:
+def _rollout_member(
+    part: MemberProgress, liveness: Liveness, gossip: GossipView | None
+) -> upgrade.RolloutMember:
     member, work = part.member, part.turn_progress
+    is_watched = member.check_in_ms or gossip is not None
     return upgrade.RolloutMember.of(
         member,
         name=member.id,
-        reachable=None if gossip is None else member.id not in gossip.unreachable,
+        reachable=member.id not in liveness.unreachable if is_watched else None,
         state=part.state,
         step=work.step if work else None,
         step_state=work.state if work else None,

@@ -22,7 +22,7 @@ from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
 from peerupgrade.api.late_import import import_in_thread
-from peerupgrade.api.node_view import ClusterReport, NodeEvent, NodeView
+from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, NodeView
 from peerupgrade.api.plain_page import plain_page
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
@@ -30,7 +30,9 @@ from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
 from peerupgrade.compat.guide import with_old_headings
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
+from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.messages.replies import Done, Reply, Resolved
 from peerupgrade.core.messages.requests import (
     ReleaseHold,
@@ -185,7 +187,18 @@ class Handlers:
     @_answers(Contract.why)
     async def _why(self, _: NoParameters) -> status.Why:
         report = await self._view.report()
-        return responses.why_response(report, await self._view.refused_notifications())
+        refused = await self._view.refused_notifications()
+        return responses.why_response(report, refused, self._gossip_findings(report))
+
+    def _gossip_findings(self, report: ClusterReport) -> list[Finding]:
+        """Warn about members that reach the store, but that this node does not reach by gossip."""
+        gossip, traffic = self._view.gossip(), self._view.traffic()
+        if not report.live or report.snapshot is None or gossip is None or traffic is None:
+            return []
+        faults = gossip_faults(
+            report.snapshot, report.liveness, gossip, wrong_keys=traffic.wrong_keys
+        )
+        return [Finding("warning", "gossip", text, hint) for text, hint in faults]
 
     @_answers(Contract.history)
     async def _history(self, request: requests.HistoryPage) -> status.History:
@@ -243,7 +256,8 @@ class Handlers:
 
     @_answers(Contract.doctor)
     async def _doctor(self, _: NoParameters) -> status.Doctor:
-        return status.Doctor(findings=tuple(map(status.Finding.of, await self._view.doctor())))
+        findings = [*await self._view.doctor(), *self._gossip_findings(await self._view.report())]
+        return status.Doctor(findings=tuple(map(status.Finding.of, findings)))
 
     @_answers(Contract.notify)
     async def _notify(self, request: requests.Notify) -> status.Notified:
@@ -300,10 +314,10 @@ class Handlers:
                 rule=Rule.NAME_OF_ROLLOUT,
                 hint="give another name with --by",
             )
-        wanted, gossip = TakeSlot(request.name, request.by, request.budget), self._view.gossip()
-        snapshot = _live_snapshot(await self._view.report())
+        wanted = TakeSlot(request.name, request.by, request.budget)
+        snapshot, liveness = await self._view.call_roll()
         if snapshot.verified:
-            wanted = with_budget_left(snapshot, wanted, gossip.unreachable if gossip else ())
+            wanted = with_budget_left(snapshot, wanted, liveness)
         return _changed(await self._view.submit(wanted))
 
     @_answers(Contract.return_slot)
@@ -402,8 +416,9 @@ class Handlers:
                 rehearsals = await self._view.rehearse(request.version, request.sample)
             except (RefusedError, UnavailableError, DataError) as error:
                 no_rehearsal = str(error)
-        gossip = self._view.gossip()
-        unreachable = gossip.unreachable if gossip is not None else frozenset[str]()
+        snapshot, liveness = report.snapshot, report.liveness
+        if report.live and liveness.names(Verdict.SUSPECTED):
+            snapshot, liveness = await self._view.call_roll()
         failing = await self._view.failing_commands(str(version))
         question = PlanRequest(
             version,
@@ -411,16 +426,16 @@ class Handlers:
             strategy,
             request.skip,
             report.blockers,
-            unreachable,
+            liveness,
             rehearsals,
             failing=[
                 command_fails(name, problem.message, problem.hint)
-                for name in sort_naturally(failing.keys() & report.snapshot.members.keys())
+                for name in sort_naturally(failing.keys() & snapshot.members.keys())
                 for problem in failing[name]
             ],
         )
         # In a thread, because simulating a large cluster takes a while.
-        plan = await asyncio.to_thread(make_plan, report.snapshot, question)
+        plan = await asyncio.to_thread(make_plan, snapshot, question)
         plan = msgspec.structs.replace(plan, warnings=(*plan.warnings, *unknown))
         return responses.plan_response(report, plan, no_rehearsal)
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from copy import copy
 from dataclasses import dataclass, field
-from functools import partial
 from math import inf
 from typing import Literal, assert_never
 
@@ -20,7 +19,7 @@ from msgspec import Struct
 from peerupgrade.core.data.converter import Converter
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.gossip.machine import Gossip, GossipConfig, newer_record_in
-from peerupgrade.core.gossip.view import failed, unreachable
+from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
@@ -38,6 +37,7 @@ from peerupgrade.core.messages.broadcasts import (
     MemberExcluded,
     MemberReplaced,
     RecordChanged,
+    RollCalled,
     StoreUnverified,
     Subscribed,
 )
@@ -85,6 +85,12 @@ from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 
 _GOSSIP_READ_S = 1.0  # minimum time between reads of the store that gossip causes
+_MEMBERSHIP_TIMERS = {
+    Timer.RETRY_STORE: Membership.read_again,
+    Timer.RETRY_SWITCH: Membership.retry_switch,
+    Timer.RENEW_LEASE: Membership.renew_lease,
+    Timer.CHECK_IN: Membership.check_in,
+}
 
 
 class MastershipConfig(Struct, frozen=True):
@@ -126,7 +132,7 @@ class NodeCore:
     node_upgrade: NodeUpgrade = field(init=False)
     judgement: Judgement = field(init=False)
     gossip: Gossip | None = None
-    _condition_changes: int = 0  # how many changes of reachability the master has been told of
+    witness: Witness = field(default_factory=Witness)
     _gossiped_state: tuple[object, ...] = ()  # this node's state as it was last given to gossip
     _gossip_read_s: float = -inf  # time of the last read that gossip caused
 
@@ -138,7 +144,7 @@ class NodeCore:
         )
         self.mastership.epoch_known = self.initial_state.epoch
         quarantine_s = self.config.quarantine_ms / 1000
-        self.master = Master(self.timers, quarantine_s, DueHooks(self.config.steps))
+        self.master = Master(self.timers, quarantine_s, DueHooks(self.config.steps), self.witness)
         self.master.full_pace, self.master.observes = self.pace.full, self.config.observes
         self.prober = Prober(self.probing, self.membership, self.timers, self.supervision)
         self.preparation = NodePreparation(self.membership)
@@ -147,8 +153,7 @@ class NodeCore:
         self.converter = Converter(self.timers, self.config.collections, self.pace)
         if self.gossiping is not None:
             self.gossip = Gossip(self.gossiping, self.rng, self.timers)
-            self.master.unreachable = partial(unreachable, self.gossip)
-            self.master.failed = partial(failed, self.gossip)
+            self.witness.roster = self.gossip.roster
             self.judgement.others = self._nodes_of_other_releases
 
     def handle(self, now: float, event: Input) -> list[Effect]:
@@ -163,9 +168,9 @@ class NodeCore:
         if self.mastership.must_step_down(now):
             effects += self.mastership.resign(now, 0.0)
             effects += self._reconcile_mastership(now, durable=True)
+        self.witness.follow_store(now, self.membership)
         effects += self._dispatch(now, event)
-        if self.gossip is not None and self.gossip.condition_changes != self._condition_changes:
-            self._condition_changes = self.gossip.condition_changes
+        if self.witness.follow_gossip(now):
             effects += self.master.reachability_changed(now)
         durable = True
         if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
@@ -192,6 +197,7 @@ class NodeCore:
         clone.membership = membership = self.membership.clone(rng, timers)
         clone.mastership = mastership = copy(self.mastership)
         clone.master = self.master.clone(timers)
+        clone.witness = clone.master.witness
         clone.converter = converter = copy(self.converter)
         clone.prober = prober = copy(self.prober)
         clone.node_upgrade = walker = copy(self.node_upgrade)
@@ -379,12 +385,8 @@ class NodeCore:
                 return []  # `handle` checks these deadlines with every input
             case Timer.HEALTH | Timer.HEALTHY_AFTER | Timer.CHECKS:
                 return self._monitor(now, fired.timer)
-            case Timer.RETRY_STORE:
-                return self.membership.read_again(now)
-            case Timer.RETRY_SWITCH:
-                return self.membership.retry_switch(now)
-            case Timer.RENEW_LEASE:
-                return self.membership.renew_lease(now)
+            case Timer.RETRY_STORE | Timer.RETRY_SWITCH | Timer.RENEW_LEASE | Timer.CHECK_IN:
+                return _MEMBERSHIP_TIMERS[fired.timer](self.membership, now)
             case Timer.DECIDE:
                 return self.master.decide(now)
             case Timer.CONVERT:
@@ -404,13 +406,9 @@ class NodeCore:
                     return self.master.members_subscribed(now) if self.master.epoch else []
                 return self.membership.subscribed(now)
             case RecordChanged(record):
-                if self.gossip is not None:
-                    self.gossip.record_received(record)
-                self.mastership.epoch_known = max(self.mastership.epoch_known, record.epoch)
-                effects = self.membership.receive_record(now, record)
-                if self.master.epoch:
-                    effects += self.master.receive_record(now, record)
-                return effects
+                return self._receive_record(now, record, by_gossip=False)
+            case RollCalled():
+                return self.membership.check_in(now)
             case MemberChanged() | FloorAcknowledged():
                 return self._dispatch(now, MemberMessagesReceived((event.broadcast,)))
             case MasterHeartbeat():
@@ -426,6 +424,17 @@ class NodeCore:
                 return effects
             case _:
                 assert_never(event.broadcast)
+
+    def _receive_record(
+        self, now: float, record: ClusterRecord, *, by_gossip: bool
+    ) -> list[Effect]:
+        if self.gossip is not None:
+            self.gossip.record_received(record)
+        self.mastership.epoch_known = max(self.mastership.epoch_known, record.epoch)
+        effects = self.membership.receive_record(now, record, by_gossip=by_gossip)
+        if self.master.epoch:
+            effects += self.master.receive_record(now, record)
+        return effects
 
     def _member_removed(
         self, now: float, broadcast: MemberExcluded | MemberReplaced
@@ -547,7 +556,7 @@ class NodeCore:
             return effects + self.membership.read_again(now)
         effects += self.gossip.record_applied(now, record, master=False)
         effects += self.gossip.relay_record(now, packet)
-        return effects + self._receive_broadcast(now, BroadcastReceived(RecordChanged(record)))
+        return effects + self._receive_record(now, record, by_gossip=True)
 
     def _membership_replied(self, now: float, event: StoreReplied) -> list[Effect]:
         effects = self.membership.replied(now, event.call, event.reply, event.asked_s)

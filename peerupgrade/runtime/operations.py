@@ -13,8 +13,8 @@ from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.explain.gossip_evidence import with_gossip_evidence, with_unreachable_members
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
+from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
 from peerupgrade.core.explain.node_status import NodeStatus, local_blockers, node_status
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
@@ -25,6 +25,8 @@ from peerupgrade.core.explain.why import (
     without_false_comfort,
 )
 from peerupgrade.core.gossip.view import GossipView, observe
+from peerupgrade.core.liveness.roll_call import RollCall
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, judge
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import replies
 from peerupgrade.core.messages.inputs import Resign, SetAway
@@ -205,7 +207,7 @@ class Operations:
     async def follow(self) -> AsyncGenerator[ClusterReport]:
         """Yield a report on the cluster's state, and on what blocks an upgrade, once a second.
 
-        The store is not asked while nothing changes.
+        While nothing changes, the store is asked only every few seconds, for the check-ins.
         """
         copy, clock = StoreCopy(self._last_snapshot), self.ports.clock
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
@@ -243,12 +245,12 @@ class Operations:
         now_ms: int,
     ) -> ClusterReport:
         blockers = self._local_blockers(failure, live, now_ms)
-        gossip = self.gossip()
+        gossip, liveness = self.gossip(), ALL_ALIVE
         if snapshot is not None:
+            liveness = self._judge(snapshot, now_ms, failure)
             if not self.core.config.joins:
                 blockers = _for_visitor(blockers, snapshot)
-            unreachable = gossip.unreachable if gossip is not None else ()
-            cluster_blockers = find_blockers(snapshot, now_ms, unreachable)
+            cluster_blockers = find_blockers(snapshot, now_ms, liveness)
             if failure is not None and failure.refused:  # it may refuse further nodes, too
                 cluster_blockers = [
                     blocker
@@ -260,23 +262,43 @@ class Operations:
             )
             if is_forming and self.core.membership.rule == Rule.FORMING:  # the same cause
                 blockers = [blocker for blocker in blockers if blocker.code is not suspended.code]
-            if gossip is not None:
-                cluster_blockers = with_unreachable_members(
-                    cluster_blockers, snapshot, gossip, now_ms
-                )
+            cluster_blockers = with_missing_members(
+                cluster_blockers, snapshot, liveness, gossip, now_ms
+            )
             blockers = merge_blockers(
                 with_lease_evidence(cluster_blockers, snapshot, now_ms),
                 blockers,
                 is_in_turn=self._is_in_turn(snapshot),
             )
-        if gossip is not None:
-            blockers = with_gossip_evidence(blockers, gossip)
-        alive = {
-            blocker.subject for blocker in blockers if gossip and gossip.is_alive(blocker.subject)
-        }
-        blockers = without_false_comfort(without_false_alarms(blockers, now_ms, alive))
+        blockers = with_signs_of_life(blockers, snapshot, liveness, gossip)
+        blockers = without_false_comfort(without_false_alarms(blockers, now_ms))
         note = masked(_store_note(failure, live))
-        return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms)
+        return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms, liveness)
+
+    def _judge(
+        self, snapshot: Snapshot, now_ms: int, failure: replies.Failed | None, called_ms: int = 0
+    ) -> Liveness:
+        evidence = self.core.witness.evidence(self.ports.clock.now_s(), now_ms)
+        return judge(snapshot, replace(evidence, store_works=failure is None), called_ms)
+
+    async def call_roll(self) -> tuple[Snapshot, Liveness]:
+        """Ask all members to check in, and return the store's state and who is alive right now.
+
+        This takes up to two seconds if a member does not answer.
+
+        Raises:
+            UnavailableError: The store does not answer.
+        """
+        clock, failure = self.ports.clock, await self.ports.store.refusal()
+        snapshot = await self._snapshot(calls_roll=True)
+        call = RollCall(snapshot.now_ms, clock.now_s())
+        while True:
+            liveness = self._judge(snapshot, snapshot.now_ms, failure, call.at_ms)
+            next_s = call.next_read_s(snapshot, liveness, clock.now_s())
+            if next_s is None:
+                return snapshot, liveness
+            await asyncio.sleep(next_s - clock.now_s())
+            snapshot = await self._snapshot()
 
     def _is_in_turn(self, snapshot: Snapshot) -> bool:
         """True if this node is out of service because it is its turn to be upgraded."""
@@ -450,8 +472,8 @@ class Operations:
                 return self._accepted(request, reply)
         raise RefusedError("the cluster record keeps changing", rule=Rule.BUSY, hint="try again")
 
-    async def _snapshot(self) -> Snapshot:
-        reply = await self.ports.store.call(ReadSnapshot())
+    async def _snapshot(self, *, calls_roll: bool = False) -> Snapshot:
+        reply = await self.ports.store.call(ReadSnapshot(calls_roll))
         if not isinstance(reply, replies.SnapshotRead):
             raise UnavailableError("the store does not answer", hint="try again later")
         return reply.snapshot

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from peerupgrade.core.data.completion import is_data_pending
+from peerupgrade.core.liveness.roll_call import has_check_ins, least_pause_s
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
     FloorAcknowledged,
@@ -17,6 +18,7 @@ from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
 
 _POLL_S = 2.0  # between reads of what is not broadcast: progress of data and hooks, leases
+_CHECK_INS_S = 5.0  # between reads of the check-ins, which are not broadcast either
 
 
 @dataclass(slots=True)
@@ -24,8 +26,8 @@ class StoreCopy:
     """A node's copy of the cluster's state, kept up to date by messages that the store publishes.
 
     Theory of operation: the node reads the store once. Then it applies the store's broadcasts about
-    changed members, and reads again only when it has missed a message. So watching an idle cluster
-    costs the store nothing.
+    changed members, and reads again only when it has missed a message, or for what is not
+    broadcast. So watching an idle cluster costs the store one read every few seconds.
     """
 
     snapshot: Snapshot | None = None
@@ -73,6 +75,9 @@ class StoreCopy:
             return True
         if now_s < self._read_at_s + _POLL_S:
             return False
+        pause_s = max(_CHECK_INS_S, least_pause_s(self.snapshot))
+        if has_check_ins(self.snapshot) and now_s >= self._read_at_s + pause_s:
+            return True
         members = self.snapshot.members.values()
         has_ended = any(member.has_lease_ended(store_now_ms) for member in members)
         return has_ended or is_data_pending(self.snapshot) or _has_job(self.snapshot.record)

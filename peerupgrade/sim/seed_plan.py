@@ -17,11 +17,14 @@ from random import Random
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.model.checks import Check
 from peerupgrade.sim.faults import (
+    CUT_OFF,
     FAULTS,
     FIRST_FAULTS,
     GIVEN_UP,
     LATER_FAULTS,
+    LOST,
     PUT_BACK_IN_BAKE,
+    SLOW_ROLLOUT,
     Injection,
 )
 from peerupgrade.sim.machines.kernel import WorldConfig
@@ -59,6 +62,16 @@ _TAKEOVER_FAULTS = re.compile(
 )
 _GIVEN_UP_S = (3.0, 12.0, 21.0, 30.0)
 
+# Most faults end before anyone could call a member dead. These seeds have long ones, during slow
+# rollouts, and their gossip is absent, working or broken.
+_LIVENESS = (7, 2)
+_LIVENESS_FAULTS = re.compile(
+    "node paused|messages|pub/sub|.*gossip|master res|rollout (pau|abo|rol)|member retried|hold"
+    "|upgrades frozen|store (killed|out of)|server's clock"
+)
+_SLOW_ROLLOUT_S = (7.0, 14.0, 21.0)
+_MIXED = 0.2  # share of worlds in which some nodes do not check in
+
 START, UPGRADE = "node started", "node upgraded"
 
 
@@ -88,7 +101,7 @@ def child(seed: int, name: str) -> Random:
     return Random(int.from_bytes(blake2b(f"{seed}/{name}".encode(), digest_size=8).digest(), "big"))
 
 
-def draw_config(seed: int, nodes: int) -> WorldConfig:
+def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig:
     """Choose the settings of a simulated cluster, such as leases and replicas, from a seed."""
     shape = child(seed, "shape")
     writes = child(seed, "writes").random() < _WRITES
@@ -108,11 +121,18 @@ def draw_config(seed: int, nodes: int) -> WorldConfig:
         lasting_switches=child(seed, "lasting switches").choice((False, True)),
     )
     prepares = frozenset(_draw_preparing(seed, nodes))
-    config = replace(config, prepares=prepares)
+    names, rng = [f"n{index}" for index in range(nodes)], child(seed, "liveness")
+    older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _MIXED else ())
+    config = replace(config, prepares=prepares, checks_in=checks_in, older=older)
     if _is_platform(seed):
         config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
     elif _is_about_takeovers(seed):
         config = replace(config, takes_over=True)
+    elif checks_in and _is_about_liveness(seed):
+        gossip_s, blocked = rng.choice(((0.0, 0), (0.5, 0), (0.5, 1), (0.5, nodes)))
+        config = replace(
+            config, gossip_s=gossip_s, gossip_blocked=frozenset(rng.sample(names, blocked))
+        )
     return config if writes else replace(config, before=(), migrations=())
 
 
@@ -122,6 +142,10 @@ def _is_platform(seed: int) -> bool:
 
 def _is_about_takeovers(seed: int) -> bool:
     return seed % _TAKEOVERS[0] == _TAKEOVERS[1]
+
+
+def _is_about_liveness(seed: int) -> bool:
+    return seed % _LIVENESS[0] == _LIVENESS[1]
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
@@ -135,7 +159,7 @@ def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
                 yield f"n{index}"
 
 
-def draw_plan(seed: int, nodes: int) -> list[Happening]:
+def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happening]:
     """Choose the starts, upgrades and faults of a simulation from its seed.
 
     Each seed uses only some kinds of faults, each several times (swarm testing).
@@ -165,6 +189,12 @@ def draw_plan(seed: int, nodes: int) -> list[Happening]:
             event for event in plan if event.kind == START or _TAKEOVER_FAULTS.match(event.kind)
         ]
         return kept + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
+    if checks_in and _is_about_liveness(seed):
+        kept = [
+            event for event in plan if event.kind == START or _LIVENESS_FAULTS.match(event.kind)
+        ]
+        fault = _at_times(rng.choice((LOST, CUT_OFF)), (rng.uniform(6.0, 20.0),), len(plan), rng)
+        return kept + fault + _at_times(SLOW_ROLLOUT, _SLOW_ROLLOUT_S, len(plan) + 1, rng)
     return plan
 
 

@@ -56,6 +56,7 @@ def run_seed(
     partitions: int = 0,
     tracing: bool = False,
     keep: frozenset[int] | None = None,
+    checks_in: bool = True,
 ) -> SeedResult:
     """Simulate an upgrade under the faults that a random seed selects, and return the result.
 
@@ -65,10 +66,16 @@ def run_seed(
         partitions: The number of servers for the shared data, or 0 to let the seed choose.
         tracing: Whether to keep the detailed trace and the summary for people.
         keep: The numbers of the planned events to keep. The default is all.
+        checks_in: Whether nodes check in with the store. Check-ins change the order of all later
+            events, so a seed that was kept as a test without them needs False.
     """
-    plan = [event for event in draw_plan(seed, nodes) if keep is None or event.number in keep]
+    plan = [
+        event
+        for event in draw_plan(seed, nodes, checks_in=checks_in)
+        if keep is None or event.number in keep
+    ]
     started = sum(event.kind == START for event in plan)
-    config = draw_config(seed, nodes)
+    config = draw_config(seed, nodes, checks_in=checks_in)
     expected = min(config.bootstrap_expect, started)
     config = replace(config, bootstrap_expect=expected, partitions=partitions or config.partitions)
     checker = Checker()

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
+from msgspec.structs import replace
+
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
@@ -113,6 +115,8 @@ class World(Kernel):
             has_lasting_switches=self.config.lasting_switches and not machine.has_program,
             prepares=machine.name in self.config.prepares,
         )
+        if not self.config.checks_in or machine.place in self.config.older:
+            config = replace(config, check_in_s=0.0)
         machine.node = NodeCore(
             config,
             MastershipConfig(1 + len(self.locks), self.config.ttl_s),

@@ -48,6 +48,7 @@ _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
     "excluded": broadcasts.MemberExcluded,
     "replaced": broadcasts.MemberReplaced,
     "unverified": broadcasts.StoreUnverified,
+    "roll_call": broadcasts.RollCalled,
 }
 
 

@@ -11,6 +11,7 @@ from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.messages.replies import Done, Resolved, View
@@ -155,7 +156,9 @@ class FakeNode:
         self.is_live = True
         self.measured, self.guarded = Measurements(), 0
         self.rehearsals, self.failing = [], {}
-        self.the_report = ClusterReport((OLDER,), True, NOW_MS, "", SNAPSHOT, NOW_MS)
+        self.the_report = ClusterReport(
+            (OLDER,), True, NOW_MS, "", SNAPSHOT, NOW_MS, Liveness({"n2": Verdict.SUSPECTED})
+        )
         self.entries = [
             {
                 "id": "5-0",
@@ -215,6 +218,8 @@ class FakeNode:
         sightings = {one.id: Sighting(one) for one in beats}
         not_alive = dict.fromkeys(sightings.keys() & silent, Condition.FAILED)
         self.the_gossip = replace(GOSSIP, sightings=sightings, not_alive=not_alive)
+        liveness = Liveness(dict.fromkeys(not_alive, Verdict.DOWN))
+        self.the_report = replace(self.the_report, liveness=liveness)
 
     def gossip(self):
         return self.the_gossip
@@ -225,6 +230,10 @@ class FakeNode:
     async def report(self):
         self._fail()
         return self.the_report
+
+    async def call_roll(self):
+        self._fail()
+        return self.the_report.snapshot, self.the_report.liveness
 
     def cached_report(self):
         return self.the_report

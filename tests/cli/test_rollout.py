@@ -32,6 +32,7 @@ from peerupgrade.core.rollout.commands import (
 )
 from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
 from tests.api.fake_node import MEMBERS, NOW_MS, RECORD
+from tests.core.builders import are_down
 from tests.support.values import replace
 
 TURN = Turn("4.13", "n2", V("2.0"), NOW_MS - 9000)
@@ -60,7 +61,7 @@ def knows(
         members={**MEMBERS, "n1": n1, "n2": n2},
         slots={"n2": Slot("n2", "rollout 4.12", NOW_MS, 1)},
     )
-    blockers = tuple(find_blockers(node.the_report.snapshot, NOW_MS, silent))
+    blockers = tuple(find_blockers(node.the_report.snapshot, NOW_MS, are_down(silent)))
     node.the_report = replace(node.the_report, blockers=blockers)
 
 
@@ -237,7 +238,7 @@ def test_the_status_shows_each_node_and_the_blockers(node, run):
 def test_a_dead_node_is_shown_and_comes_before_what_needs_nobody(node, run):
     waiting = replace(ROLLOUT, turns=())
     node.knows(record=replace(RECORD, rollout=waiting), silent=("n2",))
-    blockers = tuple(find_blockers(node.the_report.snapshot, NOW_MS, ("n2",)))
+    blockers = tuple(find_blockers(node.the_report.snapshot, NOW_MS, are_down(("n2",))))
     node.the_report = replace(node.the_report, blockers=blockers)
     out = run("upgrade", "status")[1]
     assert re.search(r"^n2 .* unreachable +waiting", out, re.MULTILINE)

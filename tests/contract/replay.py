@@ -154,7 +154,8 @@ class Replay:
             await side.raw.set(side.keys.lock, served.lock_token)
         reply = await side.store.call(request)
         assert _unordered(reply) == _unordered(served.reply), request
-        if isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Fetch):
+        is_read = isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Fetch)
+        if is_read and not served.broadcasts:
             return
         record, members = await side.published()
         assert members == [one for one in served.broadcasts if isinstance(one, MemberChanged)]

@@ -22,6 +22,7 @@ from peerupgrade.core.messages.requests import (
     Init,
     Leave,
     ReadRecord,
+    ReadSnapshot,
     Report,
     SetHold,
 )
@@ -324,6 +325,15 @@ class TestSeeds:
 
 
 class TestReport:
+    @pytest.mark.asyncio
+    async def test_a_check_in_is_noted_without_a_broadcast(self, stage):
+        await formed(stage, V1, admit(check_in_ms=5000))
+        before = stage.state.members_revision
+        await stage.call(ReadSnapshot(calls_roll=True))
+        await told(stage, report(stage), Done)
+        assert (await stage.call(ReadSnapshot())).snapshot.members["a"].checked_in_at_ms
+        assert stage.state.members_revision == before
+
     @pytest.mark.asyncio
     async def test_publishes_only_changes(self, stage):
         await formed(stage, V1, admit(lease_ms=HOUR_MS))

@@ -1,5 +1,6 @@
 """Builders of core values for tests."""
 
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.messages.requests import Report
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
@@ -9,6 +10,10 @@ from peerupgrade.core.rollout.order import next_members
 from tests.support.values import replace
 
 V = parse_version
+
+
+def are_down(names, verdict=Verdict.DOWN):
+    return Liveness(dict.fromkeys(names, verdict))
 
 
 def member(name, installed="1.0", *, lowest="0", membership=MembershipState.SERVING, **changes):
@@ -73,6 +78,6 @@ def snapshot(the_record, *members, now_ms=1_000_000, **changes):
     return replace(made, **changes)
 
 
-def next_member(*asked, **more):
+def next_member(view, now_ms, unreachable=()):
     """The first member that a rollout may take down now, if there is one."""
-    return next(iter(next_members(*asked, **more)), None)
+    return next(iter(next_members(view, now_ms, are_down(unreachable))), None)

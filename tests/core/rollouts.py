@@ -17,7 +17,7 @@ from peerupgrade.core.model.rollout import (
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.rollout.commands import apply_command
 from peerupgrade.errors import RefusedError
-from tests.core.builders import V, member, record, snapshot
+from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace
 
 NOW_MS = 1_000_000
@@ -63,14 +63,16 @@ def upgraded(name, number, **changes):
 
 def remedy_for(shown, name, unreachable=()):
     (remedy,) = [
-        one.remedy for one in find_blockers(shown, NOW_MS, unreachable) if one.subject == name
+        one.remedy
+        for one in find_blockers(shown, NOW_MS, are_down(unreachable))
+        if one.subject == name
     ]
     return remedy
 
 
 def told(shown, unreachable):
     """What keeps the rollout: code, subject and evidence."""
-    found = find_blockers(shown, NOW_MS, unreachable)
+    found = find_blockers(shown, NOW_MS, are_down(unreachable))
     return [(str(one.code), one.subject, one.evidence) for one in found if one.subject]
 
 
@@ -95,7 +97,9 @@ MONDAY_MS = 1_764_547_200_000  # 2025-12-01 00:00 UTC
 
 
 def reason(shown, code, unreachable=()):
-    (found,) = [one for one in find_blockers(shown, NOW_MS, unreachable) if one.code == code]
+    (found,) = [
+        one for one in find_blockers(shown, NOW_MS, are_down(unreachable)) if one.code == code
+    ]
     return found
 
 

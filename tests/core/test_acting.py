@@ -95,8 +95,8 @@ def test_blockers_of_a_raise(changes, members, code):
 def test_a_member_that_has_just_returned_to_service_is_no_alarm():
     returned = member("a", operating=None, operating_revision=0, changed_at_ms=999_000)
     found = all_blockers(snapshot(record(), returned), 1_000_000)
-    (fresh,) = without_false_alarms(found, 1_000_000, ())
-    (late,) = without_false_alarms(found, 1_020_000, ())
+    (fresh,) = without_false_alarms(found, 1_000_000)
+    (late,) = without_false_alarms(found, 1_020_000)
     assert (fresh.is_urgent, fresh.may_be_gone) == (False, False)
     assert (late.is_urgent, late.may_be_gone) == (True, True)
 

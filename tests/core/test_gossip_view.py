@@ -5,9 +5,12 @@ from random import Random
 import pytest
 
 from benchmarks.gossip_crowd import GossipCrowd
-from peerupgrade.core.explain.gossip_evidence import with_gossip_evidence, with_unreachable_members
+from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
 from peerupgrade.core.explain.why import find_blockers, without_false_comfort
+from peerupgrade.core.gossip.roster import Roster
 from peerupgrade.core.gossip.view import observe
+from peerupgrade.core.liveness.verdicts import Liveness, judge
+from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
@@ -26,6 +29,20 @@ def crowd():
     made.gather(4)
     made.run(5.0)
     return made
+
+
+def judged(view, gossip):
+    witness = Witness(Roster(not_alive=gossip.not_alive))
+    witness.follow_gossip(0.0)
+    return judge(view, witness.evidence(0.0, view.now_ms))
+
+
+def with_unreachable_members(blockers, view, gossip, now_ms):
+    return with_missing_members(blockers, view, judged(view, gossip), gossip, now_ms)
+
+
+def with_gossip_evidence(blockers, gossip):
+    return with_signs_of_life(blockers, None, Liveness(), gossip)
 
 
 def seen(made):
@@ -102,7 +119,8 @@ def test_suspected_and_failed_nodes_are_unreachable():
     roster = made.nodes[ASKED].roster
     for name, condition in zip(names[1:], list(Condition)[1:], strict=True):
         roster.update(replace(roster.heartbeats[name], condition=condition))
-    assert seen(made).unreachable == {names[1], names[2]}  # the last one has left
+    view = snapshot(record(), *map(member, names))
+    assert judged(view, seen(made)).unreachable == {names[1], names[2]}  # the last one has left
 
 
 def test_a_failed_member_is_shown_without_an_upgrade(crowd):
@@ -129,7 +147,7 @@ def test_a_blocker_of_a_dead_member_begins_with_its_last_contact(crowd):
     gossip, begun = seen(crowd), Rollout("3.9", V("2.0"), "ann", "new", 1)
     members = [member(name, changed_at_ms=1) for name in crowd.nodes]
     view = snapshot(record(rollout=begun), *members, now_ms=9_000_000)
-    plain = find_blockers(view, view.now_ms, gossip.unreachable)
+    plain = find_blockers(view, view.now_ms, judged(view, gossip))
     found = with_unreachable_members(plain, view, gossip, view.now_ms)
     (told,) = [one for one in found if one.subject == DEAD]
     assert told.code == "member_down"
@@ -148,7 +166,7 @@ def test_a_member_that_does_not_return_from_its_upgrade_needs_an_operator(
     away = member(DEAD, membership=MembershipState.AWAY, turn_progress=work)
     others = [member(name) for name in crowd.nodes if name != DEAD]
     view = snapshot(record(rollout=begun), away, *others, now_ms=9_000_000)
-    plain = find_blockers(view, view.now_ms, gossip.unreachable)
+    plain = find_blockers(view, view.now_ms, judged(view, gossip))
     found = without_false_comfort(with_unreachable_members(plain, view, gossip, view.now_ms))
     missed = [one.subject for one in found if one.code == "unresponsive"]
     assert missed == [DEAD] * needs_action

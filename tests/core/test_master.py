@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from peerupgrade.core.gossip.machine import GossipConfig
+from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.membership.config import NodeConfig
@@ -411,20 +412,19 @@ def wakes_s(effects):
     return [one.at_s for one in effects if isinstance(one, SetTimer) and one.timer is Timer.DECIDE]
 
 
-def test_it_polls_while_a_member_of_a_rollout_is_unreachable():
-    silent, failed = set(), set()
-    reachability = {"unreachable": lambda: frozenset(silent), "failed": lambda: frozenset(failed)}
-    silent.add("gone")
-    _, effects = began(baking(), **reachability)
+def test_a_member_of_an_older_release_is_judged_by_gossip_alone():
+    witness = Witness()
+    master, effects = began(baking(), witness=witness)
     assert wakes_s(effects)[0] > 3000
-    silent.add("a")
-    _, effects = began(snapshot(record(), member("a")), **reachability)
-    assert wakes_s(effects) == []
-    master, effects = began(baking(), **reachability)
-    (wake_s,) = wakes_s(effects)
-    assert wake_s < 1.0
-    failed.add("a")
-    assert [one.kind for one in requested(master.decide(wake_s))] == ["rollout adjusted"]
+
+    def commits_after(**not_alive):
+        witness.roster.not_alive = not_alive
+        assert witness.follow_gossip(1.0)
+        return [one.kind for one in requested(master.reachability_changed(1.0))]
+
+    assert commits_after(gone=Condition.FAILED) == []
+    assert commits_after(a=Condition.SUSPECT) == []
+    assert commits_after(a=Condition.FAILED) == ["rollout adjusted"]
 
 
 @pytest.mark.parametrize("how", ["it gives one up", "another one does", "nothing new"])

@@ -29,7 +29,7 @@ from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.reference_model.store.admission import admit
 from peerupgrade.reference_model.store.state import StoreState, Transaction
-from tests.core.builders import V, member, record, snapshot
+from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace
 
 AWAY, STANDBY, SERVING = MembershipState.AWAY, MembershipState.STANDBY, MembershipState.SERVING
@@ -100,7 +100,7 @@ def test_away_members_and_slots_are_marked():
 @pytest.mark.parametrize("installed", ["1.0", "2.0"])
 def test_unreachable_members_block(changes, silent, answers, installed):
     view = snapshot(record(), member("a", installed, **changes), member("b"))
-    plan = planned(view, unreachable=silent)
+    plan = planned(view, liveness=are_down(silent))
     (turn,) = (one for one in (*plan.order, *plan.done) if one.member.id == "a")
     assert turn.is_reachable == answers
     assert (("unresponsive", "a") in blocker_codes(plan)) == (not answers)
@@ -116,7 +116,7 @@ def test_zones_count_only_reachable_serving_members():
         member("e", zone="z2", membership=STANDBY),
         member("f"),
     )
-    plan = planned(view, unreachable={"b"})
+    plan = planned(view, liveness=are_down({"b"}))
     assert plan.zones == (Zone("", 1, 1, 1), Zone("z1", 3, 1, 1), Zone("z2", 2, 0, 1))
     more = planned(replace(view, record=record(master="f")), strategy=Strategy(budget=2))
     assert [one.down_max for one in more.zones] == [1, 2, 2]  # the master goes alone
@@ -315,7 +315,7 @@ def test_each_blocker_is_listed_once():
         record(floor=V("2.0"), floor_revision=200, upgrade=UpgradeInProgress("1.0", 5)),
         member("a", "2.0"),
     )
-    assert blocker_codes(planned(view, unreachable={"a"})) == [("unresponsive", "a")]
+    assert blocker_codes(planned(view, liveness=are_down({"a"}))) == [("unresponsive", "a")]
 
 
 @pytest.mark.parametrize(
@@ -571,7 +571,7 @@ def work_of_plan(size, strategy):
     names = [Name(f"n{number}") for number in range(size)]
     view = snapshot(record(master="n1"), *(member(name, zone=str(name)) for name in names))
     skip, unreachable = tuple(names[::4]), names[2::4]
-    request = PlanRequest(V("2.0"), strategy=strategy, skip=skip, unreachable=unreachable)
+    request = PlanRequest(V("2.0"), strategy=strategy, skip=skip, liveness=are_down(unreachable))
     earlier = sys.gettrace()
     sys.settrace(trace)
     try:

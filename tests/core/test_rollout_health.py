@@ -3,6 +3,7 @@
 import pytest
 
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Commit, ReturnSlot, SlotOutcome
@@ -18,7 +19,7 @@ from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.reference_model.invariants import no_raise_while_rollout_holds
 from peerupgrade.reference_model.store import StoreState, execute
-from tests.core.builders import V, member, next_member, record
+from tests.core.builders import V, are_down, member, next_member, record
 from tests.core.rollouts import (
     BY,
     HEALTHY,
@@ -58,9 +59,11 @@ def test_a_member_that_may_recover_counts_as_down_and_is_not_upgraded(before):
 def test_a_slot_of_an_earlier_rollout_is_returned_before_its_member_is_taken_down():
     left = Slot("a", "rollout 3.5", 1, 1)
     shown = replace(view(member("a"), member("b")), slots={"a": left})
-    assert slot_request(shown, NOW_MS, (), ()) == ReturnSlot("a", "rollout 3.5", SlotOutcome.UNUSED)
+    assert slot_request(shown, NOW_MS, (), are_down(())) == ReturnSlot(
+        "a", "rollout 3.5", SlotOutcome.UNUSED
+    )
     mine = replace(shown, slots={"a": replace(left, by=BY)})
-    assert slot_request(mine, NOW_MS, {"a"}, ()) is None
+    assert slot_request(mine, NOW_MS, {"a"}, are_down(())) is None
 
 
 def test_members_that_do_not_recover_are_upgraded_first():
@@ -153,21 +156,27 @@ def test_unknown_health_delays_the_rollout_without_a_pause():
 
 def test_an_upgraded_member_that_becomes_unreachable_pauses_the_rollout():
     shown = after(OnUnhealthy.PAUSE, HEALTHY)
-    assert rollout_decision(shown, NOW_MS, (), {"a"}) is None  # it may yet answer
-    step = rollout_decision(shown, NOW_MS, (), {"a", "c"}, {"a", "c"})
+    assert (
+        rollout_decision(shown, NOW_MS, (), are_down({"a"}, Verdict.SUSPECTED)) is None
+    )  # it may yet answer
+    step = rollout_decision(shown, NOW_MS, (), are_down({"a", "c"}))
     assert step.inputs == "a was upgraded to 2.0, and became unreachable"
     paused = replace(shown, record=step.record)
     assert told(paused, {"a"}) == [("unhealthy_after", "a", step.inputs)]
-    assert "rollout_paused" not in {str(one.code) for one in find_blockers(paused, NOW_MS, {"a"})}
+    assert "rollout_paused" not in {
+        str(one.code) for one in find_blockers(paused, NOW_MS, are_down({"a"}))
+    }
     remedy = remedy_for(paused, "a", {"a"})
     ways = "start a again, then", "upgrade skip a", "upgrade abort --rollback", "exclude it"
     assert all(words in remedy for words in ways)
     assert codes(paused) == [("rollout", ""), ("rollout_paused", "")]  # it answers again
     for ends in ({"rollback": 1}, {"aborted": 1}):  # then it is not judged, and a person paused it
         by_a = after(OnUnhealthy.PAUSE, HEALTHY, pause=Hold("a", "lunch", 1), **ends)
-        assert "rollout_paused" in {str(one.code) for one in find_blockers(by_a, NOW_MS, {"a"})}
+        assert "rollout_paused" in {
+            str(one.code) for one in find_blockers(by_a, NOW_MS, are_down({"a"}))
+        }
     by_ann = after(OnUnhealthy.PAUSE, HEALTHY, pause=Hold("ann", "lunch", 1))
-    assert [str(one.code) for one in find_blockers(by_ann, NOW_MS, {"a"})] == [
+    assert [str(one.code) for one in find_blockers(by_ann, NOW_MS, are_down({"a"}))] == [
         "rollout",
         "rollout_paused",
     ]
@@ -213,7 +222,9 @@ def test_normal_progress_needs_no_action():
         now_ms = NOW_MS + 6000 * late
         (told,) = [one for one in find_blockers(shown, now_ms) if one.subject == "a"]
         assert told.remedy.startswith("no action needed") != late
-        (told,) = [one for one in find_blockers(shown, now_ms, {"a"}) if one.subject == "a"]
+        (told,) = [
+            one for one in find_blockers(shown, now_ms, are_down({"a"})) if one.subject == "a"
+        ]
         assert "exclude it if it is gone" in told.remedy
 
 
@@ -500,7 +511,11 @@ def test_a_canary_pause_does_not_replace_an_operators_pause():
 def test_unreachable_and_down_members_each_use_the_budget():
     members = [member("a"), member("b"), member("c", membership=MembershipState.AWAY)]
     shown = view(*members, rollout=rollout(budget=2))
-    assert slot_request(shown, NOW_MS, (), ()).budget == 2
-    assert slot_request(shown, NOW_MS, (), ("b",)).budget == 1  # "c" is down: the store refuses
-    (spent,) = [one for one in find_blockers(shown, NOW_MS, ("b",)) if one.code == "budget_spent"]
+    assert slot_request(shown, NOW_MS, (), are_down(())).budget == 2
+    assert (
+        slot_request(shown, NOW_MS, (), are_down(("b",))).budget == 1
+    )  # "c" is down: the store refuses
+    (spent,) = [
+        one for one in find_blockers(shown, NOW_MS, are_down(("b",))) if one.code == "budget_spent"
+    ]
     assert "b counts as down, c is down" in spent.evidence

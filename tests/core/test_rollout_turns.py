@@ -13,7 +13,7 @@ from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_decision
-from tests.core.builders import V, member, next_member
+from tests.core.builders import V, are_down, member, next_member
 from tests.core.rollouts import BY, NOW_MS, UNKNOWN, at, codes, names, rollout, turn, view
 from tests.support.values import replace
 
@@ -284,7 +284,7 @@ def test_a_program_that_has_just_started_needs_nobody(upgraded):
     needed = [
         not shown.in_progress
         for passed_ms in (9_000, 11_000)
-        for shown in without_false_alarms([one], NOW_MS + passed_ms, ())
+        for shown in without_false_alarms([one], NOW_MS + passed_ms)
     ]
     assert needed == [False, True]
 
@@ -312,7 +312,7 @@ def test_an_abandoned_upgrade_says_what_the_node_will_have(restores, said):
 def test_a_step_without_a_report_becomes_urgent(gossip, unreachable, progress, is_urgent):
     long = member("a", turn_progress=progress, gossip=gossip, changed_at_ms=NOW_MS)
     shown = view(long, slots=["a"], rollout=rollout(turn()))
-    (_, step) = find_blockers(shown, NOW_MS + 3_600_000, set(unreachable))
+    (_, step) = find_blockers(shown, NOW_MS + 3_600_000, are_down(set(unreachable)))
     assert step.is_urgent == ("can reach the store" in step.remedy) == is_urgent
     assert "no action" not in step.remedy
     assert step.in_progress  # it may just be slow, so a fleet goes on waiting

@@ -7,7 +7,7 @@ from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import RefusedError
-from tests.core.builders import member, record, snapshot
+from tests.core.builders import are_down, member, record, snapshot
 from tests.core.rollouts import at, health
 
 DOWN = {
@@ -20,7 +20,7 @@ DOWN = {
 
 def budget_left(*members, budget=1, unreachable=()):
     return with_budget_left(
-        snapshot(record(), *members), TakeSlot("b", "script", budget), unreachable
+        snapshot(record(), *members), TakeSlot("b", "script", budget), are_down(unreachable)
     ).budget
 
 

@@ -7,7 +7,7 @@ from peerupgrade.core.model.checks import Check, Sample, judge
 from peerupgrade.core.model.member import Health, Slot
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
-from tests.core.builders import V, member, record, snapshot
+from tests.core.builders import V, are_down, member, record, snapshot
 
 NOW_MS = 1_000_000
 
@@ -15,7 +15,7 @@ NOW_MS = 1_000_000
 def urgent(*members, slots=(), budget=1, unreachable=()):
     rollout = Rollout("3.9", V("2.0"), "ops", "", 1000, Strategy(budget=budget))
     state = snapshot(record(rollout=rollout), *members, slots={slot.id: slot for slot in slots})
-    found = without_false_alarms(find_blockers(state, NOW_MS, unreachable), NOW_MS, ())
+    found = without_false_alarms(find_blockers(state, NOW_MS, are_down(unreachable)), NOW_MS)
     return {one.subject: one.remedy for one in found if one.is_urgent}
 
 
@@ -61,5 +61,5 @@ def test_without_gossip_a_step_that_has_just_begun_is_no_reason_to_exclude(age_m
     running = TurnProgress(turn.id, V("2.0"), V("1.0"), TurnStep.INSTALL, TurnState.RUNNING)
     installing = member("a", turn_progress=running, changed_at_ms=NOW_MS - age_ms)
     found = find_blockers(snapshot(record(rollout=rollout), installing), NOW_MS)
-    shown = without_false_alarms(found, NOW_MS, ())
+    shown = without_false_alarms(found, NOW_MS)
     assert any("exclude" in one.remedy for one in shown) == offered

@@ -10,8 +10,10 @@ import pytest
 
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.core.mastership import attendance
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.requests import ReadSnapshot, SetHold
+from peerupgrade.runtime import store_copy
 from peerupgrade.runtime.store_copy import StoreCopy
 from tests.core.builders import member, record, snapshot
 from tests.support.waiting import until
@@ -19,7 +21,9 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.asyncio
 
 
-async def test_a_watched_store_is_read_once_and_still_every_change_is_seen(tmp_path):
+async def test_a_watched_store_is_read_once_and_still_every_change_is_seen(tmp_path, monkeypatch):
+    monkeypatch.setattr(store_copy, "_CHECK_INS_S", 3600.0)  # the next test is about these reads
+    monkeypatch.setattr(attendance, "_AT_REST_S", 3600.0)
     async with EmbeddedServer(tmp_path / "server") as server:
         nodes = [
             peerupgrade.Node(
@@ -64,6 +68,13 @@ async def test_a_watched_store_is_read_once_and_still_every_change_is_seen(tmp_p
                 assert len(reads) <= begun + 1
                 await nodes[0].stop()  # the next master reads the store, too
                 await shows(lambda found: "a" not in found.members)
+
+
+async def test_a_watched_store_is_read_for_the_check_ins():
+    copy = StoreCopy()
+    copy.begin_read()
+    copy.read(0.0, snapshot(record(), member("a", check_in_ms=5000)))
+    assert [copy.must_read(now_s, 0) for now_s in (4.9, 5.0)] == [False, True]
 
 
 async def test_a_node_that_is_drained_shows_the_newest_state(tmp_path):

@@ -6,6 +6,7 @@ import pytest
 
 from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.core.explain.notifications import POSITION, new_changes
+from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.messages.requests import ReadSnapshot, ReleaseHold, SetHold
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
@@ -218,7 +219,8 @@ async def test_different_blockers_of_one_kind(cluster, receiver, others, message
 
 
 @pytest.mark.parametrize("step", ["prepare", "drain", "install"])
-async def test_a_node_without_gossip_that_dies_in_a_step_is_told(cluster, receiver, step):
+@pytest.mark.parametrize("dies", [False, True], ids=["hangs", "dies"])
+async def test_a_node_without_gossip_that_never_ends_a_step_is_told(cluster, receiver, step, dies):
     async def never_ends(_context):
         await asyncio.Event().wait()
 
@@ -227,21 +229,28 @@ async def test_a_node_without_gossip_that_dies_in_a_step_is_told(cluster, receiv
     operations = cluster.nodes["a"].operations
     await operations.run_command(StartRollout(parse_version("2.0"), "ann"))
     await cluster.advance(seconds=5)
-    await cluster.crash("b")
-    await cluster.advance(minutes=14)
-    assert receiver.got == []  # the step may take that long
-    await cluster.advance(minutes=2)
-    (text,) = receiver.texts()
-    assert "peerupgrade upgrade skip b" in text
+    if dies:
+        await cluster.crash("b")
+        await cluster.advance(minutes=6)
+        assert any("it last reached the store" in text for text in receiver.texts())
+    else:
+        await cluster.advance(minutes=14)
+        assert receiver.got == []  # the step may take that long
+        await cluster.advance(minutes=2)
+        (text,) = receiver.texts()
+        assert "peerupgrade upgrade skip b" in text
     assert not any("no action" in one.remedy for one in operations.cached_report().blockers)
 
 
-async def test_a_master_that_nobody_takes_over_from_is_told(cluster, receiver):
+async def test_a_master_that_nobody_takes_over_from_is_told(cluster, receiver, monkeypatch):
     await start(cluster, receiver, "a", events=["blocked", "master"], blocked_s=60)
     await cluster.start("b", "2.0")
     await cluster.advance(seconds=5)
     receiver.got.clear()
-    await cluster.crash("b")  # without gossip, it still counts as up
+    contend = Mastership.contend  # b is alive, but never gets the lock
+    monkeypatch.setattr(
+        Mastership, "contend", lambda one, now: [] if one.node_id == "b" else contend(one, now)
+    )
     operations = cluster.nodes["a"].operations
     await operations.run_command(StartRollout(parse_version("2.0"), "ann"))
     await cluster.advance(minutes=10)

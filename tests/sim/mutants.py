@@ -6,6 +6,19 @@
 from tests.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R55 store", "only gossip is asked who is alive", "False"),
+    Mutant("R55 gossip", "a check-in does not clear a member", "member.id in evidence.lost_at_ms"),
+    Mutant(
+        "R55 outage",
+        "members are blamed for an outage of the store",
+        "_is_overdue(member, seen_ms, now_ms)",
+    ),
+    Mutant(
+        "R55 patience", "a short break in the network rolls back", "True", part="_is_long_silent"
+    ),
+    Mutant("R55 end", "a rollout ends while an upgraded member may be dead", "False"),
+    Mutant("R56", "a member is taken down without a roll call", "False"),
+    Mutant("R57", "a node begins a turn that it knows only by gossip", "False"),
     Mutant("R50", "the acting version rises before the bake time is over", "pass", whole=True),
     Mutant(
         "R50 unhealthy", "the bake time runs on beside an unhealthy program", part="names_where"
@@ -433,7 +446,7 @@ MUTANTS = [
         part="max",
     ),
     Mutant("R2e", "the store excludes a member that renewed its lease", "False"),
-    Mutant("R7d", "the master excludes members after a clock jump", part="_has_clock_jumped"),
+    Mutant("R7d", "the master excludes members after a clock jump", part="has_jumped"),
     Mutant(
         "R16f", "the store excludes members for a master that has not verified it", part="identity"
     ),

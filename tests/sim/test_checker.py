@@ -154,10 +154,10 @@ def test_every_turn_that_is_given_with_others_is_checked():
     two = tuple(Turn(f"1.5{more}", name, V("2.0"), 1) for more, name in (("", "a"), (".1", "b")))
     rollout = Rollout("1.2", V("2.0"), "ann", "", 1, turns=two)
     committed = replace(record(rollout=rollout), epoch=1, revision=5)
-    world = SimpleNamespace(config=SimpleNamespace(gossip_s=0.0))
     able = {"prepares": True, "operating": V("1.0")}
     members = {name: member(name, **able) for name in "ab"}
     store = SimpleNamespace(state=SimpleNamespace(members=members))
+    world = SimpleNamespace(config=SimpleNamespace(gossip_s=0.0), store=store)
     with pytest.raises(ViolationError, match="S25: a is taken down, and a has not prepared"):
         rollouts_with({"b": "1.3"}).turns_given(world, store, committed)
     checks = rollouts_with({"a": "1.3", "b": "1.3"})

@@ -42,7 +42,7 @@ def test_every_seed_keeps_the_invariants_and_converges():
 @pytest.mark.parametrize(("seed", "when"), [(97, "before"), (20, "after")])
 def test_masters_fail_while_they_declare_a_bake_time_void(seed, when):
     """Random faults alone get there about once in five thousand seeds."""
-    outcome = run_seed(seed, 5)
+    outcome = run_seed(seed, 5, checks_in=False)
     assert outcome.problem == ""
     assert outcome.sprung[f"{when} commit bake void"]
 
@@ -86,7 +86,7 @@ def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     ],
 )
 def test_seeds_that_once_failed(seed, what):
-    assert run_seed(seed, 5, partitions=1).problem == "", what
+    assert run_seed(seed, 5, partitions=1, checks_in=False).problem == "", what
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_seeds_that_once_failed(seed, what):
     ],
 )
 def test_seeds_with_partitions_that_once_failed(seed, what):
-    assert run_seed(seed, 5).problem == "", what
+    assert run_seed(seed, 5, checks_in=False).problem == "", what
 
 
 def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):

@@ -89,6 +89,7 @@ class Cell(Rollouts):
 
     def __init__(self, kind, names="abc", *, listens=False):
         config = {"restarts": True, "prepares": True, "checks": (CHECK,), "takes_over": listens}
+        config["check_in_s"] = 5.0
         super().__init__(names, None, installed="2.0" if kind == "rollback" else "1.0", **config)
         self.run(12.0 if kind == "rollback" else 0.0)
         comes(self, lambda: self.record.upgrade is None)
@@ -149,7 +150,7 @@ class Cell(Rollouts):
 
     def blockers(self):
         now_ms = self.cluster.store_now_ms
-        return without_false_alarms(find_blockers(self.snapshot, now_ms), now_ms, self.members)
+        return without_false_alarms(find_blockers(self.snapshot, now_ms), now_ms)
 
     def exit_code(self):
         now_ms = self.cluster.store_now_ms

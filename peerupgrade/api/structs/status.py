@@ -338,10 +338,12 @@ class Why(Freshness, frozen=True, kw_only=True):
         blockers: The reasons; empty if no upgrade is unfinished.
         refused_notifications: The errors of notifications that their receiver, such as a webhook,
             has refused. Operators may have missed these notifications.
+        warnings: Problems that block nothing, such as a node that only gossip does not reach.
     """
 
     blockers: tuple[Blocker, ...] | None = None
     refused_notifications: tuple[str, ...] = ()
+    warnings: tuple[Finding, ...] = ()
 
 
 class HistoryEntry(Response, frozen=True, kw_only=True):

@@ -16,8 +16,7 @@ class RolloutMember(Response, frozen=True, kw_only=True):
     Attributes:
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
             being upgraded).
-        reachable: False if the answering node cannot reach this node directly; null if that is
-            unknown.
+        reachable: False if the node is down, or suspected to be; null if that is unknown.
         state: `waiting`, `in_progress`, `done` or `skipped`.
         step, step_state, attempt, note: The current step of its upgrade, with that step's state,
             attempt and message. While the node waits, they describe the step `prepare`, such as a
@@ -184,8 +183,7 @@ class PlannedNode(Response, frozen=True, kw_only=True):
     Attributes:
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
             being upgraded).
-        reachable: False if its membership has expired, or the answering node cannot reach it
-            directly.
+        reachable: False if its membership has expired, or it is down or suspected to be.
         resigns: Whether it hands the role of master over before it is taken down.
         slot_by: The holder of the permission to take it down; null if there is none.
     """

@@ -117,7 +117,7 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
         case Resolve():
             return _resolve(request)
         case ReadSnapshot():
-            return _read_all()
+            return _read_all(request)
         case Exclude():
             return _exclude(request)
         case Commit():
@@ -522,9 +522,9 @@ def _renew_once(places: Sequence[Place | None], writer: str) -> Dialogue[Sequenc
     return [next(replies) if isinstance(view, View) else view for view in seen]
 
 
-def _read_all() -> Dialogue[Reply]:
+def _read_all(request: ReadSnapshot) -> Dialogue[Reply]:
     """Read a snapshot of the cluster, with the counters of shared data from all partitions."""
-    reply = yield from _ask(None, ReadSnapshot())
+    reply = yield from _ask(None, request)
     if not isinstance(reply, SnapshotRead):
         return reply
     snapshot, record = reply.snapshot, reply.snapshot.record

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
@@ -58,38 +59,35 @@ def rollout_blockers(
     record: ClusterRecord,
     rollout: Rollout,
     now_ms: int,
-    unreachable: Collection[str],
+    liveness: Liveness,
 ) -> Iterator[Blocker]:
-    """Yield every reason why the rollout has not finished.
-
-    `unreachable` names the members that gossip cannot reach.
-    """
+    """Yield every reason why the rollout has not finished."""
     pending = pending_names(snapshot)
     left = nodes_left(snapshot)
     yield reasons.under_way(rollout, left)
     for turn in rollout.turns:
         member = snapshot.members.get(turn.node)
         progress = turn_progress(member, turn)
-        responds = member is not None and _responds(member, unreachable)
+        responds = member is not None and _responds(member, liveness)
         if member is None or progress is None:
             asked_now = now_ms < turn.at_ms + _BEGINS_WITHIN_MS
             yield reasons.turn_not_begun(turn, responds=responds and asked_now)
         else:
             stopped = is_stopped(progress, turn)
             step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
-            # Gossip adds its own reason about an unreachable member.
-            is_explained = drain_waits(progress) or turn.node in unreachable
+            # A member that is not alive has a reason of its own.
+            is_explained = drain_waits(progress) or not liveness.is_alive(turn.node)
             yield step if is_explained else _with_silence(step, turn.node, now_ms)
     yield from _preparing(snapshot, rollout, now_ms)
-    yield from _paused(snapshot, rollout, unreachable)
+    yield from _paused(snapshot, rollout, liveness)
     if rollout.phase is not RolloutPhase.ABORTED:
         if pending:
             yield from _waiting(snapshot, record, rollout, now_ms)
-        yield from _down(snapshot, record, unreachable)
+        yield from _down(snapshot, record, liveness)
         yield from _not_back(snapshot)
         if rollout.phase.is_careful:
-            yield from _unhealthy(snapshot, rollout, unreachable)
-        yield from _unreachable_after(snapshot, rollout, unreachable)
+            yield from _unhealthy(snapshot, rollout, liveness)
+        yield from _unreachable_after(snapshot, rollout, liveness)
         bake_ms = bakes_until_ms(snapshot)
         if not left and now_ms < bake_ms:
             yield reasons.baking(rollout, bake_ms, now_ms)
@@ -97,10 +95,10 @@ def rollout_blockers(
         if record.probation is not None and until_ms:
             yield reasons.on_probation(record.probation, until_ms, now_ms)
     has_room = len(rollout.turns) < rollout_budget(snapshot)  # else the turns are the reason
-    following = next_candidate(snapshot, now_ms, unreachable) if has_room else None
+    following = next_candidate(snapshot, now_ms, liveness) if has_room else None
     if following is not None:
-        yield from _no_slot(snapshot, rollout, following, now_ms, unreachable)
-        if following.id == record.master and should_hand_over(snapshot, now_ms, unreachable):
+        yield from _no_slot(snapshot, rollout, following, now_ms, liveness)
+        if following.id == record.master and should_hand_over(snapshot, now_ms, liveness):
             yield _handover(snapshot, rollout, following.id, now_ms)
 
 
@@ -114,9 +112,9 @@ def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) ->
     return reasons.handover(master, since_ms, is_overdue=now_ms >= since_ms + _HANDOVER_MS)
 
 
-def _responds(member: Member, unreachable: Collection[str]) -> bool:
-    """True if the member answers gossip, the pings that nodes send each other."""
-    return bool(member.gossip) and member.id not in unreachable
+def _responds(member: Member, liveness: Liveness) -> bool:
+    """True if the member is alive, and the store or gossip would notice if it were not."""
+    return bool(member.check_in_ms or member.gossip) and liveness.is_alive(member.id)
 
 
 def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
@@ -161,9 +159,7 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
     ]
 
 
-def _paused(
-    snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
-) -> Iterator[Blocker]:
+def _paused(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
     """Yield the blocker that says that the rollout is paused.
 
     Nothing is yielded if the rollout is not paused, or if a member has caused the pause and has a
@@ -172,12 +168,12 @@ def _paused(
     pause = rollout.pause
     if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
         return
-    if pause.by in {member.id for member in _worse_now(snapshot, rollout, unreachable)}:
+    if pause.by in {member.id for member in _worse_now(snapshot, rollout, liveness)}:
         return
     recovered = (
         pause.by in upgraded_names(snapshot)
         and is_healthy(snapshot.members[pause.by].health)
-        and pause.by not in unreachable
+        and pause.by not in liveness.unreachable
     )
     yield reasons.paused(pause, recovered=recovered)
 
@@ -198,17 +194,15 @@ def _waiting(
         yield reasons.window_closed(rollout, begins_ms, now_ms)
 
 
-def _down(
-    snapshot: FormedSnapshot, record: ClusterRecord, unreachable: Collection[str]
-) -> Iterator[Blocker]:
-    missed = unconfirmed_members(snapshot).union(unreachable) & pending_names(snapshot)
+def _down(snapshot: FormedSnapshot, record: ClusterRecord, liveness: Liveness) -> Iterator[Blocker]:
+    missed = unconfirmed_members(snapshot).union(liveness.unreachable) & pending_names(snapshot)
     for member in groups.by_name(snapshot, missed):
         service = service_of(record, member)
         # A member that is switching serves. If its switch fails or lasts, that is its reason.
         is_down = not service.is_confirmed and service is not Service.SWITCHING
         if is_down and not is_below_acting(record, member):
             yield reasons.member_down(member, "is down")
-        elif member.id in unreachable:
+        elif member.id in liveness.unreachable:
             yield reasons.member_down(member, "is unreachable")
 
 
@@ -219,9 +213,7 @@ def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
             yield reasons.not_back(member)
 
 
-def _unhealthy(
-    snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]
-) -> Iterator[Blocker]:
+def _unhealthy(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
     """Yield a blocker for each unhealthy member, which says whether it was upgraded."""
     for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
@@ -232,28 +224,30 @@ def _unhealthy(
                 blocker = reasons.unhealthy_before(member, member.health)
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_sampling = member.health.waits_for is HealthWait.SAMPLES
-            is_normal = is_sampling and _responds(member, unreachable)
+            is_normal = is_sampling and _responds(member, liveness)
             yield reasons.sampling(blocker) if is_normal and not has_paused else blocker
 
 
-def _worse_now(snapshot: Snapshot, rollout: Rollout, unreachable: Collection[str]) -> list[Member]:
+def _worse_now(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> list[Member]:
     """Return the upgraded members that are unhealthy or unreachable at this moment.
 
     Resuming the rollout would not help while there are any.
     """
-    troubled = unhealthy_names(snapshot).union(unreachable)
+    troubled = unhealthy_names(snapshot).union(liveness.unreachable)
     if not rollout.phase.goes_forward or not troubled:
         return []
     return groups.by_name(snapshot, troubled & upgraded_names(snapshot))
 
 
 def _unreachable_after(
-    snapshot: RolloutSnapshot, rollout: Rollout, unreachable: Collection[str]
+    snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness
 ) -> Iterator[Blocker]:
     """Yield a blocker if an upgraded member has paused the rollout by being unreachable."""
     pause = rollout.pause
-    why_failed = {member.id: why for member, why in failed_after_upgrade(snapshot, unreachable)}
-    for member in _worse_now(snapshot, rollout, unreachable):
+    why_failed = {
+        member.id: why for member, why in failed_after_upgrade(snapshot, liveness.unreachable)
+    }
+    for member in _worse_now(snapshot, rollout, liveness):
         if pause is not None and member.id == pause.by and is_healthy(member.health):
             yield reasons.unreachable_after(member, why_failed[member.id], rollout)
 
@@ -263,7 +257,7 @@ def _no_slot(
     rollout: Rollout,
     member: Member,
     now_ms: int,
-    unreachable: Collection[str],
+    liveness: Liveness,
 ) -> Iterator[Blocker]:
     """Yield a blocker if a rollout cannot take `member` down because too many others are down.
 
@@ -281,14 +275,14 @@ def _no_slot(
         for name in unconfirmed_members(snapshot)
     }
     known_down |= {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}
-    down, budget = down_and_budget(snapshot, member, unreachable)
+    down, budget = down_and_budget(snapshot, member, liveness)
     if len(down) >= budget:
-        states = dict.fromkeys(unreachable, "is unreachable") | known_down
+        states = dict.fromkeys(liveness.unreachable, "is unreachable") | known_down
         why = {name: states.get(name, "counts as down") for name in down}
     else:
         why = {name: state for name, state in known_down.items() if name != member.id}
         mine, budget = snapshot.slots.get(member.id), rollout_budget(snapshot)
-        if mine is None and len(why) < slot_budget(snapshot, member, unreachable):
+        if mine is None and len(why) < slot_budget(snapshot, member, liveness):
             return
         why |= dict.fromkeys(down - {*why, member.id}, "counts as down")
         if mine is not None and mine.rollout_id == rollout.id:
@@ -297,7 +291,7 @@ def _no_slot(
     named = [f"{name} {why[name]}" for name in sort_naturally(why)]
     idle = [  # slots of tools, for nodes that are up or have left
         slot
-        for name in sort_naturally({*why, member.id}.difference(unreachable))
+        for name in sort_naturally({*why, member.id}.difference(liveness.unreachable))
         if (slot := snapshot.slots.get(name)) is not None
         and not slot.rollout_id
         and not (name in snapshot.members and is_unconfirmed(record, snapshot.members[name]))

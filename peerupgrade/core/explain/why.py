@@ -2,8 +2,8 @@
 
 Theory of operation: the reasons why the acting version cannot rise are combined with those of a
 rollout. If a member is down or has an old version because of the rollout, the rollout's own reason
-is shown, because it has the right remedy. Gossip and leases only add evidence; no decision depends
-on that evidence.
+is shown, because it has the right remedy. Other modules of this package add what is known about
+liveness and leases.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections.abc import Set as AbstractSet
 from msgspec.structs import replace
 
 from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import SwitchObstacle
@@ -31,20 +32,17 @@ _PASSES_WITHIN_MS = 10_000
 _REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated it by then
 
 
-def find_blockers(
-    snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
-) -> list[Blocker]:
+def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> list[Blocker]:
     """Return every reason in the store's state why an upgrade or rollout has not finished.
 
-    The list is empty if nothing is unfinished. `now_ms` is the time on the store's clock. A rollout
-    counts the members in `unreachable`, which gossip cannot reach, as down.
+    The list is empty if nothing is unfinished. `now_ms` is the time on the store's clock.
     """
     if not has_rollout(snapshot) or not snapshot.verified:
         return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
     record, rollout = snapshot.record, snapshot.record.rollout
     handled = unfinished_names(snapshot)
     expected = _expected_older(snapshot, rollout)
-    shown = list(rollout_blockers(snapshot, record, rollout, now_ms, unreachable))
+    shown = list(rollout_blockers(snapshot, record, rollout, now_ms, liveness))
     general = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
     if not general:
         return shown
@@ -104,14 +102,11 @@ def _has_contracted_early(member: Member) -> bool:
     return member.obstacle is SwitchObstacle.EARLY_CONTRACTION
 
 
-def without_false_alarms(
-    blockers: Collection[Blocker], now_ms: int, alive: Collection[str]
-) -> list[Blocker]:
+def without_false_alarms(blockers: Collection[Blocker], now_ms: int) -> list[Blocker]:
     """Return the blockers with calmer advice for those that normally pass within seconds.
 
     Every restart or change of the acting version causes such blockers. While one is new, its advice
-    is to wait first, and does not suggest excluding the member. An exclusion is never suggested for
-    the members in `alive`, which answer other nodes' pings.
+    is to wait first, and does not suggest excluding the member.
     """
     shown = []
     for blocker in blockers:
@@ -123,9 +118,7 @@ def without_false_alarms(
                 else f"wait a moment; if it lasts: {blocker.action}"
             )
             blocker = replace(blocker, action=action, is_passing=True)  # noqa: PLW2901
-        is_there = blocker.may_be_gone and (
-            (is_new and blocker.in_progress) or blocker.subject in alive
-        )
+        is_there = blocker.may_be_gone and is_new and blocker.in_progress
         shown.append(replace(blocker, may_be_gone=False) if is_there else blocker)
     return shown
 

@@ -1,6 +1,6 @@
 """A read-only view of which nodes are reachable, as one node has learned by gossip.
 
-Operators see it. A rollout may wait because of it, but it never removes a member.
+Operators see it. `core/liveness` decides whether a member is alive, and also asks the store.
 """
 
 from __future__ import annotations
@@ -49,16 +49,6 @@ class GossipView(Struct, frozen=True):
     sightings: Mapping[str, Sighting]
     not_alive: Mapping[str, Condition]
 
-    @property
-    def unreachable(self) -> frozenset[str]:
-        """The names of the nodes that do not answer pings: suspected or already failed."""
-        return _ids(self.not_alive, *_UNREACHABLE)
-
-    @property
-    def failed(self) -> frozenset[str]:
-        """The names of the nodes that count as failed, because they stopped answering pings."""
-        return _ids(self.not_alive, Condition.FAILED)
-
     def is_alive(self, node_id: str) -> bool:
         """True if a node answers pings, or was heard in the last seconds, as during a restart."""
         if node_id not in self.not_alive:
@@ -91,20 +81,6 @@ class GossipView(Struct, frozen=True):
         if condition is Condition.LEFT:
             return f"it has stopped, and {silence}"
         return silence if by in ("", self.observer) else f"{silence}, and {by} gets no answer"
-
-
-def unreachable(gossip: Gossip) -> frozenset[str]:
-    """Return the names of the nodes that do not answer pings: suspected or already failed."""
-    return _ids(gossip.roster.not_alive, *_UNREACHABLE)
-
-
-def failed(gossip: Gossip) -> frozenset[str]:
-    """Return the names of the nodes that count as failed, because they stopped answering."""
-    return _ids(gossip.roster.not_alive, Condition.FAILED)
-
-
-def _ids(not_alive: Mapping[str, Condition], *wanted: Condition) -> frozenset[str]:
-    return frozenset(node_id for node_id, condition in not_alive.items() if condition in wanted)
 
 
 def observe(observer: str, gossip: Gossip, now: float) -> GossipView:

@@ -8,15 +8,19 @@ current. So an outdated copy costs one round trip and nothing else.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field
+from math import inf
 
 from msgspec.structs import asdict, replace
 
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
 from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.progress import due_hooks
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict, judge
+from peerupgrade.core.liveness.witness import Witness
+from peerupgrade.core.mastership.attendance import Attendance
 from peerupgrade.core.mastership.commit_sentences import commit_sentence
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.mastership.due_hooks import DueHooks
@@ -63,7 +67,7 @@ from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, is_newer
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.decision_filter import (
     answering_members,
@@ -106,8 +110,7 @@ class Master:
     timers: Timers
     quarantine_s: float = 5.0
     hooks: DueHooks = field(default_factory=DueHooks)
-    unreachable: Callable[[], frozenset[str]] = frozenset  # gossip's suspected and failed members
-    failed: Callable[[], frozenset[str]] = frozenset  # gossip's failed members
+    witness: Witness = field(default_factory=Witness)
     epoch: int = 0
     fenced: bool = False
     must_hand_over: bool = False  # a rollout is about to take this node down
@@ -121,6 +124,8 @@ class Master:
     _token: str = ""
     _durable: bool = True  # whether the replicas have confirmed the last commit
     _read_at_s: float = 0.0
+    attendance: Attendance = field(default_factory=Attendance)
+    _read_due_s: float = inf  # when the check-ins of members must be read again
     _subscribed: bool = False
     _pending: Request | None = None
     _calls: int = 0
@@ -142,7 +147,8 @@ class Master:
         clone = copy(self)
         clone.timers = timers
         clone.hooks, clone.conversion = copy(self.hooks), copy(self.conversion)
-        clone.moving = copy(self.moving)
+        clone.moving, clone.witness = copy(self.moving), copy(self.witness)
+        clone.attendance = copy(self.attendance)
         return clone
 
     # --- beginning and end ------------------------------------------------------------------------
@@ -232,9 +238,8 @@ class Master:
         return self.decide(now)
 
     def reachability_changed(self, now: float) -> list[Effect]:
-        """Let the master decide again during a rollout, because a member's reachability changed."""
-        record = self.snapshot.record if self.snapshot is not None else None
-        return self.decide(now) if record is not None and record.rollout is not None else []
+        """Let the master decide again, because gossip has lost or found a node."""
+        return self.decide(now) if self.snapshot is not None else []
 
     def receive_heartbeat(self, now: float, heartbeat: MasterHeartbeat) -> list[Effect]:
         """Read the store again if the master's copy of its state has missed a change.
@@ -305,6 +310,8 @@ class Master:
         match reply:
             case SnapshotRead(snapshot):
                 effects = self._snapshot_read(now, snapshot)
+                if isinstance(request, ReadSnapshot) and request.calls_roll:
+                    self.attendance.called(now, snapshot)
             case Done(view, durable):
                 assert isinstance(request, Commit)
                 return self._committed(now, request, view.record, durable)
@@ -318,6 +325,7 @@ class Master:
                 self.fenced = True
                 return []
             case Failed():
+                self.witness.store_failed(now)
                 self._stale = True
                 if isinstance(request, Commit):
                     self._durable = False  # it may have been written, and may get lost
@@ -357,8 +365,11 @@ class Master:
         return snapshot.members_revision > request.members_revision
 
     def _snapshot_read(self, now: float, snapshot: Snapshot) -> list[Effect]:
-        if not self._since_ms or self._has_clock_jumped(now, snapshot):  # mutant: R7d
-            self._since_ms = snapshot.now_ms
+        has_jumped = self._has_clock_jumped(now, snapshot)
+        if has_jumped:
+            self.witness.store_failed(now)  # all check-ins now seem older than they are
+        if not self._since_ms or has_jumped:  # mutant: R7d
+            self._since_ms, self.attendance = snapshot.now_ms, Attendance()
         self.snapshot, self._read_at_s = self._with_later_changes(snapshot), now
         self.conversion.snapshot_read(snapshot)
         if not snapshot.verified:
@@ -510,10 +521,12 @@ class Master:
             return []  # it resigns as soon as its membership knows this record
         self._apply_acknowledgements(self.snapshot)
         snapshot = self.snapshot
-        now_ms, unreachable = self.store_now_ms(now), self.unreachable()
-        decision = next_decision(snapshot, now_ms, self._knowledge(snapshot)) or rollout_decision(
-            snapshot, now_ms, self._own_slots, unreachable, self.failed()
-        )
+        now_ms = self.store_now_ms(now)
+        liveness = judge(snapshot, self.witness.evidence(now, now_ms), self.attendance.called_ms)
+        self._read_due_s = self.attendance.next_read_s(now, snapshot, liveness, self._read_at_s)
+        decision = next_decision(snapshot, now_ms, self._knowledge(snapshot))
+        if decision is None and not self.attendance.is_calling:
+            decision = rollout_decision(snapshot, now_ms, self._own_slots, liveness)
         trusted_s = self._unverified_since_s + self.quarantine_s
         if decision is not None and decision.kind is DecisionKind.VERIFIED and now < trusted_s:
             return [self.timers.set(Timer.DECIDE, trusted_s)]
@@ -521,16 +534,28 @@ class Master:
             return self._read(now)
         if decision is not None:
             return self._call(self._commit(snapshot, decision))
-        self.must_hand_over = should_hand_over(snapshot, now_ms, unreachable)
-        slot = slot_request(snapshot, now_ms, self._own_slots, unreachable)
-        if slot is not None and now >= self._slots_not_before_s:
-            return self._call(replace(slot, token=self._token, epoch=self.epoch))
+        return self._without_commit(now, snapshot, liveness)
+
+    def _without_commit(self, now: float, snapshot: Snapshot, liveness: Liveness) -> list[Effect]:
+        """Do the work that is due while no decision changes the cluster record."""
+        now_ms, attendance = self.store_now_ms(now), self.attendance
+        if not attendance.is_calling:
+            self.must_hand_over = should_hand_over(snapshot, now_ms, liveness)
+            slot = slot_request(snapshot, now_ms, self._own_slots, liveness)
+            if slot is not None and now >= self._slots_not_before_s:
+                # mutant: R56
+                if isinstance(slot, TakeSlot) and attendance.needs_call(now, snapshot):
+                    return self._read(now, calls_roll=True)
+                return self._call(replace(slot, token=self._token, epoch=self.epoch))
         exclusion = next_exclusion(snapshot, now_ms, self._since_ms)
         if exclusion is not None:
             return self._call(replace(exclusion, token=self._token, epoch=self.epoch))
-        return self.hooks.reconcile(snapshot, now_ms, self.epoch, self._token) + self._wait(
-            now, snapshot
-        )
+        if now >= self._read_due_s:
+            # A rollout should not wait for the regular check-in of a member that gossip suspects.
+            has_doubts = has_rollout(snapshot) and bool(liveness.names(Verdict.SUSPECTED))
+            return self._read(now, calls_roll=has_doubts and attendance.needs_call(now, snapshot))
+        hooks = self.hooks.reconcile(snapshot, now_ms, self.epoch, self._token)
+        return hooks + self._wait(now, snapshot)
 
     def _apply_acknowledgements(self, snapshot: Snapshot) -> None:
         """Note in the master's snapshot which members know that the acting version will rise.
@@ -552,7 +577,7 @@ class Master:
             self.acknowledged = tuple(newest)
             self.snapshot = with_acknowledgements(snapshot, self.acknowledged)
 
-    def _read(self, now: float) -> list[Effect]:
+    def _read(self, now: float, *, calls_roll: bool = False) -> list[Effect]:
         """Request a new snapshot of the store for the master.
 
         Without a subscription to the store's broadcasts, the master polls. The request is then
@@ -561,7 +586,7 @@ class Master:
         if not self._subscribed and now < self._poll_not_before_s:
             return [self.timers.set(Timer.DECIDE, self._poll_not_before_s)]
         self._stale, self._poll_not_before_s, self.changes = False, now + _PAUSE_S, ()
-        return self._call(ReadSnapshot())
+        return self._call(ReadSnapshot(calls_roll))
 
     def _wait(self, now: float, snapshot: Snapshot) -> list[Effect]:
         """Do the master's background work, or set a timer, when no decision is possible now.
@@ -595,16 +620,13 @@ class Master:
         return self._call(request)
 
     def _set_wakeup(self, now: float, snapshot: Snapshot) -> list[Effect]:
-        now_ms, wakeups = self.store_now_ms(now), list[float]()
+        now_ms, wakeups = self.store_now_ms(now), [self._read_due_s]
         deadline_ms = next_deadline_ms(snapshot, now_ms, self._since_ms)
         if deadline_ms is not None:
             wakeups.append(now + (deadline_ms - now_ms) / 1000 + 0.001)
-        in_rollout = snapshot.record is not None and snapshot.record.rollout is not None
-        if in_rollout and self.unreachable() & snapshot.members.keys():
-            wakeups.append(now + _REACHABILITY_POLL_S)
         if slot_request(snapshot, now_ms, self._own_slots):  # refused, or held by reachability
             wakeups.append(max(self._slots_not_before_s, now + _REACHABILITY_POLL_S))
-        return [self.timers.set(Timer.DECIDE, min(wakeups))] if wakeups else []
+        return [self.timers.set(Timer.DECIDE, min(wakeups))] if min(wakeups) < inf else []
 
     def _knowledge(self, snapshot: Snapshot) -> MasterKnowledge:
         return MasterKnowledge(

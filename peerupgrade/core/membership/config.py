@@ -28,6 +28,7 @@ class NodeConfig(Struct, frozen=True):
     release: str = ""  # its release of peerupgrade
     lease_s: float = 0.0
     lease_margin_s: float = 1.0  # the longest guarded operation
+    check_in_s: float = 5.0  # the longest time between two reports; 0: none, as in older releases
     address: str = ""
     gossip: str = ""
     loopback: str = ""  # the id of its loopback interface; see `networks`

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import StrEnum
+from math import inf
 
 from peerupgrade.core.membership.announcement import (
     NO_ANNOUNCEMENT,
@@ -74,6 +75,7 @@ class Knowledge:
     rule: str = ""  # the rule by which the store keeps the node from operating
     refusal: Refused | None = None
     view: View | None = None
+    is_hearsay: bool = False  # whether `view` came from another node, and not from the store
     failure: str = ""  # the error of a callback or of the disk
     contracted: str = ""  # the revision that has removed something from a database too early
     health: Health | None = None  # None if this node's program is not monitored
@@ -81,6 +83,7 @@ class Knowledge:
     epoch_seen: int = 0  # the highest epoch that this node knows
     store_failure: str = ""  # why the last request failed
     store_failed_s: float | None = None  # since when requests have failed
+    checked_in_s: float = -inf  # when the store last accepted a report or a registration
     now_s: float = 0.0  # the time of the input that is being handled
     state_since_s: float = 0.0
     lease: Lease = field(init=False)

@@ -135,6 +135,7 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
         "installed": config.installed,
         "lowest": config.lowest,
         "lease_ms": config.store_lease_ms,
+        "check_in_ms": round(config.check_in_s * 1000),
         "address": config.address,
         "gossip": config.gossip,
         "loopback": config.loopback,

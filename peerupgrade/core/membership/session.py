@@ -114,8 +114,10 @@ class Membership(Following):
         self._retries = 0
         return self.request_next(now)
 
-    def receive_record(self, now: float, record: ClusterRecord) -> list[Effect]:
-        """Apply a cluster record that the store has broadcast.
+    def receive_record(
+        self, now: float, record: ClusterRecord, *, by_gossip: bool = False
+    ) -> list[Effect]:
+        """Apply a cluster record that the store has broadcast, or another node has passed on.
 
         If the record may come from another store than the one that confirmed this node, for example
         after a failover, the node reads the store instead.
@@ -124,7 +126,11 @@ class Membership(Following):
             self._stale = True
             return self.request_next(now)
         if self.view is None or self.view.record is None or is_newer(record, self.view.record):
-            self.view = View(record, record.identity)
+            self.view, self.is_hearsay = View(record, record.identity), by_gossip
+            if by_gossip and record.rollout is not None and record.rollout.turn_of(self.config.id):
+                self._stale = True  # only the store's word can take this node down (R57)
+        elif not by_gossip and not is_newer(self.view.record, record):
+            self.is_hearsay = False
         effects = self._suspend_if_left_behind() + self._save_record(record)
         if self.announcement.is_of(record):
             return effects  # the store need not learn of it
@@ -258,6 +264,16 @@ class Membership(Following):
         self.registration.renew = True
         return self.request_next(now)
 
+    def check_in(self, now: float) -> list[Effect]:
+        """Show the store that this node is alive, by a report even if nothing has changed."""
+        if not self.config.check_in_s or not self.registered:
+            return []
+        return self._postpone_check_in(now) + self.renew_lease(now)
+
+    def _postpone_check_in(self, now: float) -> list[Effect]:
+        interval_s = self.config.check_in_s
+        return [self.timers.set(Timer.CHECK_IN, now + interval_s)] if interval_s else []
+
     def check_lease(self, now: float) -> list[Effect]:
         """Stop serving and ask to join again, if the node's lease has run out unrenewed (R6)."""
         if not self.registration.registered or not self.lease.has_lapsed(now):  # mutant: R6
@@ -276,6 +292,8 @@ class Membership(Following):
             return []
         request, self._pending = self._pending, None
         if isinstance(reply, Failed):
+            # The report may have been a check-in, which nothing else would repeat.
+            self.registration.renew |= isinstance(request, Report) and bool(self.config.check_in_s)
             return self._store_failed(now, reply)
         self._retries, self.store_failure, self.store_failed_s = 0, "", None
         if self._stop is not None:
@@ -295,6 +313,9 @@ class Membership(Following):
                 effects = self._not_member(reply)
             case _:
                 effects = []
+        if isinstance(reply, Admitted | Attached | Done):
+            self.checked_in_s = now
+            effects += self._postpone_check_in(now)
         effects += self.save_known_record()
         if self.view is not None and self.view.verified:
             effects += self._adopt_acting_version()
@@ -307,7 +328,7 @@ class Membership(Following):
         """Remember the cluster record that came with a reply, as the latest state of the store."""
         match reply:
             case View():
-                self.view, self._stale = reply, False
+                self.view, self._stale, self.is_hearsay = reply, False, False
             case (
                 Admitted()
                 | Attached()
@@ -317,7 +338,7 @@ class Membership(Following):
                 | Unverified()
                 | Conflict()
             ):
-                self.view, self._stale = reply.view, False
+                self.view, self._stale, self.is_hearsay = reply.view, False, False
             case _:
                 pass
 

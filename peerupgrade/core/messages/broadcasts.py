@@ -93,6 +93,10 @@ class StoreUnverified(Struct, frozen=True):
     """
 
 
+class RollCalled(Struct, frozen=True):
+    """The broadcast that every member should check in now, because one is to be taken down."""
+
+
 class Subscribed(Struct, frozen=True):
     """The node has subscribed to the store's broadcasts, and may have missed earlier ones."""
 
@@ -107,5 +111,6 @@ Broadcast: TypeAlias = (
     | MemberExcluded
     | MemberReplaced
     | StoreUnverified
+    | RollCalled
     | Subscribed
 )

@@ -78,6 +78,7 @@ class Timer(StrEnum):
     RETRY_SWITCH = "retry_switch"
     RENEW_LEASE = "renew_lease"
     LEASE = "lease"
+    CHECK_IN = "check_in"
     DECIDE = "decide"
     CONVERT = "convert"
     PROBE = "probe"

@@ -33,7 +33,11 @@ class ReadSnapshot(Struct, frozen=True):
 
     That is its record, members, exclusions, permissions to take members down, counters of
     documents, and the progress of run-once functions such as migrations.
+
+    With `calls_roll`, the store also asks all members to check in now.
     """
+
+    calls_roll: bool = False
 
 
 class ReadMember(Struct, frozen=True):
@@ -104,6 +108,7 @@ class Admit(Struct, frozen=True):
     prepares: bool = False  # whether it has a prepare step
     bake_ms: int = 0  # the bake time that it asks for (R50)
     ephemeral: bool = False
+    check_in_ms: int = 0
     health: Health | None = None  # so that no raise begins before its first report (R33)
 
 

@@ -108,6 +108,14 @@ class Member(Struct, frozen=True):
     joined_at_ms: int = 0
     changed_at_ms: int = 0
     health_since_ms: int = 0  # when the state of its health last changed
+    # The longest time between two of its reports; 0 for an older release, which does not check in.
+    check_in_ms: Annotated[int, levels.ANY] = 0
+    checked_in_at_ms: Annotated[int, levels.ANY] = 0
+
+    @property
+    def seen_at_ms(self) -> int:
+        """When the store last heard from a member that checks in."""
+        return max(self.checked_in_at_ms, self.changed_at_ms)
 
     @property
     def obstacle(self) -> SwitchObstacle | None:

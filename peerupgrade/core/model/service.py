@@ -2,7 +2,7 @@
 
 Rollouts, decisions about the acting version and the status display all ask `service_of`, so they
 cannot disagree about a member. That function sees only what the store knows. A node that was killed
-still looks as it did, so callers also count the members that gossip cannot reach.
+still looks as it did, so callers also count the members that `core/liveness` finds unreachable.
 """
 
 from __future__ import annotations

@@ -50,7 +50,7 @@ class Zone(Struct, frozen=True):
 def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]:
     """Describe every member for the plan of an upgrade, in the order of the rollout."""
     record, others = snapshot.record, len(snapshot.members) > 1
-    master, unreachable = record.master if record is not None else "", set(request.unreachable)
+    master, unreachable = record.master if record is not None else "", request.liveness.unreachable
     nodes = []
     for member in snapshot.members.values():
         away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)

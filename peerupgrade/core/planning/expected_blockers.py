@@ -155,7 +155,7 @@ def plan_blockers(
     if rollout is None or not is_formed(snapshot):
         return tuple(unique.values())
     begun = with_rollout(snapshot, rollout)
-    rollout_blockers = find_blockers(begun, snapshot.now_ms, set(request.unreachable))
+    rollout_blockers = find_blockers(begun, snapshot.now_ms, request.liveness)
     named = {blocker.subject for blocker in unique.values()}
     more = [
         blocker

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 from msgspec import Struct
 
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker
@@ -20,7 +21,7 @@ class PlanRequest(Struct, frozen=True):
             the members that have the release.
         skip: The members to leave out.
         current_blockers: What blocks the upgrade in progress.
-        unreachable: The members that do not answer other nodes' pings.
+        liveness: Which members are alive.
         rehearsals: The results of trial conversions of shared data.
         failing: The blockers for upgrade commands, such as install, that the planning node cannot
             run.
@@ -31,6 +32,6 @@ class PlanRequest(Struct, frozen=True):
     strategy: Strategy = ONE_BY_ONE
     skip: tuple[str, ...] = ()
     current_blockers: Sequence[Blocker] = ()
-    unreachable: Collection[str] = ()
+    liveness: Liveness = ALL_ALIVE
     rehearsals: Sequence[Rehearsal] = ()
     failing: Sequence[Blocker] = ()

@@ -157,7 +157,7 @@ def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
 
 
 def unreachable(name: str, since_ms: int) -> Blocker:
-    """Return the blocker for a member that gossip cannot reach."""
+    """Return the blocker for a member that is down."""
     return _missing(unresponsive.code, name, since_ms, "is unreachable")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peerupgrade.core.messages.replies import Failed
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.reasons.codes import Blocker, reason
 
 
@@ -27,6 +28,17 @@ def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
         since_ms,
         f"the store does not answer {name}: {failure or 'no answer'}",
         "start the store, or fix the network to it; nodes keep operating meanwhile",
+    )
+
+
+def cut_off(member: Member) -> Blocker:
+    """Return the blocker for another member that answers gossip, but does not reach the store."""
+    return Blocker(
+        store_unreachable.code,
+        member.id,
+        member.seen_at_ms,
+        f"{member.id} answers other nodes, but does not reach the store",
+        f"fix the connection from {member.id} to the store; the log of {member.id} has the error",
     )
 
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
@@ -23,7 +22,7 @@ from peerupgrade.core.rollout.stages import upgrades_left
 
 
 def down_and_budget(
-    snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
+    snapshot: RolloutSnapshot, member: Member, liveness: Liveness = ALL_ALIVE
 ) -> tuple[frozenset[str], int]:
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
@@ -34,7 +33,7 @@ def down_and_budget(
     record = snapshot.record
     rollout = record.rollout
     down = set(names_in_turn(snapshot))
-    down |= {node_id for node_id in unreachable if node_id in snapshot.members}
+    down |= liveness.unreachable
     budget = rollout_budget(snapshot)
     rolls_back = is_rolling_back(rollout, member)
     if not rolls_back and not is_unhealthy(member):  # else it is down anyway
@@ -46,15 +45,13 @@ def down_and_budget(
     return frozenset(down), budget
 
 
-def slot_budget(
-    snapshot: RolloutSnapshot, member: Member, unreachable: Collection[str] = ()
-) -> int:
+def slot_budget(snapshot: RolloutSnapshot, member: Member, liveness: Liveness = ALL_ALIVE) -> int:
     """Return the limit on down members to send with a request to take `member` down.
 
-    The store enforces this limit, but does not know of all members that are down, such as those in
-    `unreachable`. So their number is subtracted from the rollout's own limit.
+    The store enforces this limit, but does not know of all members that are down, such as
+    unreachable ones. So their number is subtracted from the rollout's own limit.
     """
-    down, _ = down_and_budget(snapshot, member, unreachable)
+    down, _ = down_and_budget(snapshot, member, liveness)
     return rollout_budget(snapshot) - len(down - members_down_in_store(snapshot))
 
 

@@ -291,8 +291,7 @@ def failed_after_upgrade(
 ) -> list[tuple[Member, str]]:
     """List upgraded members that have become unhealthy or unreachable, with the reason.
 
-    `failed` names the members that have stopped answering other nodes' pings. Each reason is a
-    sentence for operators.
+    `failed` names the members that are down. Each reason is a sentence for operators.
     """
     troubled = groups.names_where(snapshot, is_unhealthy).union(failed)
     if not troubled:

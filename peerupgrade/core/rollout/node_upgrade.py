@@ -90,7 +90,7 @@ class NodeUpgrade:
         if progress is None or progress.is_over:
             return self._begin_turn(now, turn, progress)
         if self._must_restore(progress):
-            return self._restore(progress)
+            return [] if membership.is_hearsay else self._restore(progress)  # R57
         abandoned = progress.is_abandoned(self._turn)
         if abandoned and self._must_undo(progress):  # mutant: R43
             return self._undo(progress)
@@ -254,6 +254,9 @@ class NodeUpgrade:
         # mutant: R17t
         operates = membership.operating is not None and known is not None and known.id == turn.id
         if not operates and not self._waits_for_software:
+            return []
+        # A node that is cut off from the store would stop its program, and get no further (R57).
+        if membership.is_hearsay:  # mutant: R57
             return []
         change = f"from {progress.before} to {progress.version}"
         sentence = f"Upgrading this node {change}."

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice, takewhile
 
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
@@ -34,25 +35,24 @@ _TOGETHER_MAX = 50  # nodes that are taken down by one commit, which every node 
 
 
 def next_members(
-    snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
+    snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE
 ) -> Sequence[Member]:
     """Return the members that the rollout should take down now, in order.
 
-    The result is empty if as many members are down as the rollout allows. The members in
-    `unreachable`, which do not answer other nodes' pings, count as down even if the store lists
-    them as serving.
+    The result is empty if as many members are down as the rollout allows. Unreachable members
+    count as down even if the store lists them as serving.
     """
-    return _next_members(snapshot, now_ms, frozenset(unreachable))
+    return _next_members(snapshot, now_ms, liveness)
 
 
 @once_for_each
-def _next_members(snapshot: Snapshot, now_ms: int, unreachable: frozenset[str]) -> list[Member]:
-    candidates = _candidates(snapshot, now_ms, unreachable)
+def _next_members(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[Member]:
+    candidates = _candidates(snapshot, now_ms, liveness)
     first = next(candidates, None)
     if first is None or not has_rollout(snapshot):
         return []
     record = snapshot.record
-    known, budget = down_and_budget(snapshot, first, unreachable)
+    known, budget = down_and_budget(snapshot, first, liveness)
     if len(known) >= budget:  # mutant: R29v
         return []
     batch, down = [first], {*known, first.id}
@@ -106,17 +106,17 @@ def _goes_alone(record: ClusterRecord, member: Member) -> bool:
 
 
 def next_candidate(
-    snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()
+    snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE
 ) -> Member | None:
     """Return the member that a rollout would take down next; None if there is none.
 
-    The rollout's limit on how many members may be down at once is ignored. Members in
-    `unreachable`, which do not answer other nodes' pings, are passed over.
+    The rollout's limit on how many members may be down at once is ignored. Members that are not
+    known to be alive are passed over.
     """
-    return next(_candidates(snapshot, now_ms, unreachable), None)
+    return next(_candidates(snapshot, now_ms, liveness), None)
 
 
-def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -> Iterator[Member]:
+def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator[Member]:
     """Yield the members that a rollout could take down next, ignoring how many are down already.
 
     They come in the order of their upgrades. The master and members with the label `upgrade=last`
@@ -133,16 +133,14 @@ def _candidates(snapshot: Snapshot, now_ms: int, unreachable: Collection[str]) -
         return
     rollout, floor = record.rollout, record.floor
     # mutant: S25
-    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(
-        snapshot, unreachable
-    )
+    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(snapshot, liveness)
     in_turn = (snapshot.members.get(turn.node) for turn in rollout.turns)
     zones = {batch_zone(rollout, member) for member in in_turn if member is not None}
     up = (  # mutant: R37 turn
         member
         for member in _most_urgent_first(snapshot, rollout, upgrades_allowed=upgrades_allowed)
         if zones <= {batch_zone(rollout, member)}
-        and is_available(record, member, unreachable)
+        and is_available(record, member, liveness)
         # Not before a withdrawn probation has ended (R37).
         and target_version(rollout, member) >= floor
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
@@ -237,13 +235,13 @@ def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
             return True
 
 
-def should_hand_over(snapshot: Snapshot, now_ms: int, unreachable: Collection[str] = ()) -> bool:
+def should_hand_over(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> bool:
     """True if the master is next to be upgraded, and another member can take over its role."""
-    record, members = snapshot.record, next_members(snapshot, now_ms, unreachable)
+    record, members = snapshot.record, next_members(snapshot, now_ms, liveness)
     if record is None or not members or not snapshot.verified:  # mutant: turn handover
         return False
     return members[0].id == record.master and any(
-        other.id not in unreachable and not is_unconfirmed(record, other)
+        liveness.is_alive(other.id) and not is_unconfirmed(record, other)
         for other in snapshot.members.values()
         if other.id != record.master
     )

@@ -19,6 +19,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
@@ -70,8 +71,8 @@ def _must_prepare(record: RolloutRecord, member: Member) -> bool:
     return not has_prepared(rollout, member)
 
 
-def due_to_prepare(snapshot: RolloutSnapshot, unreachable: Collection[str]) -> frozenset[str]:
-    """Return the up and reachable members that have yet to run their prepare step.
+def due_to_prepare(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str]:
+    """Return the members that have yet to run their prepare step, except those that are down.
 
     That step gets the release ready, for example by downloading it, while the member serves.
     """
@@ -79,20 +80,20 @@ def due_to_prepare(snapshot: RolloutSnapshot, unreachable: Collection[str]) -> f
     if not unprepared:
         return unprepared
     up = groups.names_where(snapshot, _is_up, groups.record_without_turns(snapshot))
-    return (unprepared & up).difference(unreachable)
+    return (unprepared & up).difference(liveness.names(Verdict.DOWN, Verdict.STOPPED))
 
 
 def _is_up(record: ClusterRecord, member: Member) -> bool:
     return not is_unconfirmed(record, member) or is_below_acting(record, member)  # mutant: R31t
 
 
-def is_available(record: ClusterRecord, member: Member, unreachable: Collection[str]) -> bool:
+def is_available(record: ClusterRecord, member: Member, liveness: Liveness) -> bool:
     """True if a rollout can order this member to upgrade now.
 
-    The member must not be in `unreachable`. It must also have confirmed the acting version, or be
+    The member must be alive. It must also have confirmed the acting version, or be
     idle only because its release is older than that version.
     """
-    return _is_up(record, member) and member.id not in unreachable
+    return _is_up(record, member) and liveness.is_alive(member.id)
 
 
 def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
@@ -109,7 +110,7 @@ def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
 
 
 def next_preparations(
-    snapshot: RolloutSnapshot, now_ms: int, unreachable: Collection[str]
+    snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
 ) -> tuple[Turn, ...]:
     """Return the orders for all members that should now be getting the release ready.
 
@@ -119,7 +120,7 @@ def next_preparations(
     """
     record = snapshot.record
     rollout = record.rollout
-    due = due_to_prepare(snapshot, unreachable) if rollout.phase.goes_forward else frozenset()
+    due = due_to_prepare(snapshot, liveness) if rollout.phase.goes_forward else frozenset()
     kept = tuple(turn for turn in rollout.preparing if turn.node in due)
     others = due.difference(turn.node for turn in kept)
     if rollout.pause is not None or not others:

@@ -8,10 +8,9 @@ anyway. So those members are counted here, and subtracted from the budget that i
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
 from peerupgrade.core.messages.requests import TakeSlot
 from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
@@ -25,7 +24,7 @@ _CERTAINLY_DOWN = (Service.AWAY, Service.STANDBY, Service.UNHEALTHY, Service.DRA
 
 
 def with_budget_left(
-    snapshot: Snapshot, request: TakeSlot, unreachable: Collection[str] = ()
+    snapshot: Snapshot, request: TakeSlot, liveness: Liveness = ALL_ALIVE
 ) -> TakeSlot:
     """Return a script's request to take a node down, with its limit on down members reduced.
 
@@ -38,9 +37,9 @@ def with_budget_left(
     record, member = snapshot.record, snapshot.members.get(request.id)
     if record is None or member is None or request.id in snapshot.slots:
         return request  # the store has the answer
-    if service_of(record, member) in _CERTAINLY_DOWN or request.id in unreachable:
+    if service_of(record, member) in _CERTAINLY_DOWN or liveness.of(request.id) is Verdict.DOWN:
         return request  # nothing gets worse, and this is how it is repaired
-    reasons = _reasons_for_being_down(snapshot, record, unreachable)
+    reasons = _reasons_for_being_down(snapshot, record, liveness)
     reasons.pop(request.id, None)
     only_known_here = reasons.keys() - members_down_in_store(snapshot)
     if not only_known_here:
@@ -57,7 +56,7 @@ def with_budget_left(
 
 
 def _reasons_for_being_down(
-    snapshot: Snapshot, record: ClusterRecord, unreachable: Collection[str]
+    snapshot: Snapshot, record: ClusterRecord, liveness: Liveness
 ) -> dict[str, str]:
     """Return the reason for each member that counts as down, such as "is unreachable", by name."""
     reasons = {}
@@ -65,6 +64,6 @@ def _reasons_for_being_down(
         service = service_of(record, member)
         if service is not Service.SERVING:
             reasons[name] = service.value
-        elif name in unreachable or member.has_lease_ended(snapshot.now_ms):
+        elif name in liveness.unreachable or member.has_lease_ended(snapshot.now_ms):
             reasons[name] = "is unreachable"
     return reasons | {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}

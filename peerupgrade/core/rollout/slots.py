@@ -10,6 +10,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.member import MembershipState, Slot, slot_owner
 from peerupgrade.core.model.rollout import Turn
@@ -24,19 +25,18 @@ def slot_request(
     snapshot: Snapshot,
     now_ms: int,
     acknowledged: Collection[str],
-    unreachable: Collection[str] = (),
+    liveness: Liveness = ALL_ALIVE,
 ) -> TakeSlot | ReturnSlot | None:
     """Return the master's next request to take or return slots; None if none is needed.
 
     A slot is the permission to take a member down. `acknowledged` names the members whose slots the
-    store has confirmed to this master, and `unreachable` those that do not answer other nodes'
-    pings.
+    store has confirmed to this master.
     """
     record = snapshot.record
     if record is None or not (record.rollout or snapshot.slots) or not snapshot.verified:
         return None
-    rollout, members = record.rollout, next_members(snapshot, now_ms, unreachable)
-    if members and should_hand_over(snapshot, now_ms, unreachable):
+    rollout, members = record.rollout, next_members(snapshot, now_ms, liveness)
+    if members and should_hand_over(snapshot, now_ms, liveness):
         members = []
     turns = {turn.node: turn for turn in rollout.turns} if rollout is not None else {}
     mine = slot_owner(rollout.id) if rollout is not None else ""
@@ -65,7 +65,7 @@ def slot_request(
     if not members:
         return None
     ids = [member.id for member in members]
-    budget = slot_budget(snapshot, members[0], unreachable)
+    budget = slot_budget(snapshot, members[0], liveness)
     count = max(1, budget - len(members_down_in_store(snapshot).difference(ids)))
     return TakeSlot(ids[0], mine, budget, revision=record.revision, others=tuple(ids[1:count]))
 

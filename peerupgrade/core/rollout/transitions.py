@@ -23,6 +23,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, failed_names
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
@@ -71,8 +72,7 @@ def rollout_decision(
     snapshot: Snapshot,
     now_ms: int,
     acknowledged: Collection[str],
-    unreachable: Collection[str] = (),
-    failed: Collection[str] = (),
+    liveness: Liveness = ALL_ALIVE,
 ) -> Decision | None:
     """Return the master's next decision about the rollout in progress, if one is due.
 
@@ -83,15 +83,14 @@ def rollout_decision(
         now_ms: The time on the store's clock.
         acknowledged: The members that this master may take down, because the store has durably
             granted this master their slots (the permissions to do so).
-        unreachable: The members that do not answer other nodes' pings.
-        failed: Those of them that have been silent for long enough to count as failed.
+        liveness: Which members are alive.
     """
     if not has_rollout(snapshot) or not snapshot.verified:
         return None
     record = snapshot.record
     rollout = record.rollout
-    handled = _handle_failed_after_upgrade(snapshot, now_ms, failed)
-    handled = handled or _prepare(snapshot, rollout, now_ms, unreachable)
+    handled = _handle_failed_after_upgrade(snapshot, now_ms, failed_names(snapshot, liveness))
+    handled = handled or _prepare(snapshot, rollout, now_ms, liveness)
     if handled is not None:  # mutant: health after
         return handled
     over = _end_turns(snapshot, rollout, now_ms)
@@ -112,13 +111,16 @@ def rollout_decision(
         paused = _pause_for_review(snapshot, rollout, now_ms)
         if paused is not None:
             return paused
-    finished = None if rollout.turns else end_phase(snapshot, rollout, now_ms)
+    # An upgraded member that turns out to be down must still be able to pause or undo the rollout.
+    suspects = liveness.unreachable if rollout.phase.goes_forward else frozenset()
+    is_in_doubt = bool(suspects and suspects & upgraded_names(snapshot))  # mutant: R55 end
+    finished = None if rollout.turns or is_in_doubt else end_phase(snapshot, rollout, now_ms)
     if finished is not None:
         return finished
     # R29: the slot must be acknowledged before the turn is given.
     members = [  # mutant: R29s
         member
-        for member in next_members(snapshot, now_ms, unreachable)
+        for member in next_members(snapshot, now_ms, liveness)
         if member.id in acknowledged and has_slot(snapshot, member.id)
     ]
     if not members:
@@ -142,14 +144,14 @@ def rollout_decision(
 
 
 def _prepare(
-    snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, unreachable: Collection[str]
+    snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, liveness: Liveness
 ) -> Decision | None:
     """Return the master's next decision about members getting the release ready; or None.
 
     It orders more members to run their prepare step, such as a download, or handles a failed one.
     """
     record = snapshot.record
-    preparing = next_preparations(snapshot, now_ms, unreachable)
+    preparing = next_preparations(snapshot, now_ms, liveness)
     for turn in failed_preparations(snapshot, rollout):
         step = _handle_failure(snapshot, rollout, turn, now_ms) if turn in preparing else None
         if step is not None:
@@ -250,7 +252,7 @@ def _handle_failed_after_upgrade(
     """Return the decision to roll back or pause, because an upgraded member has failed.
 
     A member has failed if it has been unhealthy for a while, or is in `failed`, the members that
-    have stopped answering other nodes' pings. The result is None if no new decision is needed.
+    have been down for a while. The result is None if no new decision is needed.
     """
     record = snapshot.record
     rollout = record.rollout

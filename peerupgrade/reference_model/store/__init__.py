@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, get_args
 
-from peerupgrade.core.messages.broadcasts import Broadcast
+from peerupgrade.core.messages.broadcasts import Broadcast, RollCalled
 from peerupgrade.core.messages.replies import Reply, SnapshotRead
 from peerupgrade.core.messages.requests import (
     Admit,
@@ -86,12 +86,14 @@ def execute(
     return reply, tx.broadcasts
 
 
-def _read_all(tx: Transaction, _request: ReadSnapshot) -> SnapshotRead:
+def _read_all(tx: Transaction, request: ReadSnapshot) -> SnapshotRead:
     """Return a snapshot of the store's whole state.
 
     Expired documents of shared data are deleted first, up to a limit, to correct the document
     counts in the snapshot.
     """
+    if request.calls_roll:
+        tx.broadcasts.append(RollCalled())
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))

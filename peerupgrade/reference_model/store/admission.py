@@ -155,6 +155,7 @@ def _admitted_member(
         preparation=known.preparation if keeps_state and known else None,
         number=request.number,
         lease_ms=request.lease_ms,
+        check_in_ms=request.check_in_ms,
         lease_until_ms=tx.now_ms + request.lease_ms if request.lease_ms else 0,
         address=request.address,
         gossip=request.gossip,
@@ -207,9 +208,10 @@ def report(tx: Transaction, request: Report) -> Reply:
         preparation=request.preparation,
         health_since_ms=tx.health_since_ms(known, request.health),
         lease_until_ms=tx.now_ms + known.lease_ms if known.lease_ms else 0,
+        checked_in_at_ms=tx.now_ms if known.check_in_ms else known.checked_in_at_ms,
     )
     if _is_unchanged(member, known):
-        tx.state.members[request.id] = member  # no decision depends on the lease
+        tx.state.members[request.id] = member  # the master reads these times when it needs them
     else:
         tx.put_member(replace(member, changed_at_ms=tx.now_ms))
     return Done(tx.view)
@@ -227,14 +229,19 @@ def _reported_membership(known: Member, request: Report) -> MembershipState:
 
 
 def _is_unchanged(member: Member, known: Member) -> bool:
-    """True if a member's report has changed nothing but the time when its membership expires.
+    """True if a member's report has changed nothing but the times of its lease and its check-in.
 
     `known` is the stored member before the report, and `member` is the same member after it. The
     report's sequence number is ignored.
     """
     if not same_text(member.installed, known.installed):
         return False
-    return member == replace(known, lease_until_ms=member.lease_until_ms, number=member.number)
+    return member == replace(
+        known,
+        lease_until_ms=member.lease_until_ms,
+        checked_in_at_ms=member.checked_in_at_ms,
+        number=member.number,
+    )
 
 
 def leave(tx: Transaction, request: Leave) -> Reply:

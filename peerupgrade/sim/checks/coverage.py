@@ -119,6 +119,12 @@ INVARIANTS: Mapping[str, str] = {
         " gates closes without a downgrade or a warning."
     ),
     "S42 observers raise nothing": "An observer raises the acting version.",
+    "S43 dead members count": (
+        "A rollout takes a node down although a dead member has spent the budget."
+    ),
+    "S44 live members are not blamed": (
+        "A rollout pauses or rolls back for an unreachable member that reaches the store."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

@@ -20,6 +20,7 @@ from peerupgrade.core.rollout.members import parse_id
 from peerupgrade.reference_model import invariants
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import check_turn_step, require
+from peerupgrade.sim.checks.liveness_check import LivenessCheck
 from peerupgrade.sim.machines import observed
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import Machine
@@ -59,11 +60,16 @@ class RolloutCheck:
     had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
     untried: dict[str, tuple[str, Version]] = field(default_factory=dict)
     has_lost_slots: bool = False
+    liveness: LivenessCheck = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.liveness = LivenessCheck(self.coverage)
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
         """Check the invariants of node upgrades after one event of the simulation."""
         if isinstance(what, observed.StoreServed):
             self._check_slot_of_script(world, what)
+            self.liveness.observe(world, what)
         match what:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 self.down.discard(machine.name)
@@ -239,11 +245,11 @@ class RolloutCheck:
         upgraded = self.upgraded.setdefault(rollout.id, set())
         upgraded |= {turn.id for turn in given if rollout.task or turn.version == rollout.version}
         ready = {name for name, turn in self.ready.items() if parse_id(turn) > parse_id(rollout.id)}
+        ready |= self.liveness.silent_members(world, record.master)  # they are not waited for
         for turn in given:
             if rollout.kind is RolloutKind.DOWNGRADE:
                 require(invariants.older_version_is_safe(record, turn))
-            if not world.config.gossip_s:  # with gossip, silent members are not waited for
-                require(invariants.all_have_prepared(rollout, turn, members, ready))
+            require(invariants.all_have_prepared(rollout, turn, members, ready))
             require(invariants.only_healthy_upgraded(rollout, turn, members, upgraded))
 
 

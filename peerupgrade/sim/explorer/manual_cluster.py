@@ -64,6 +64,7 @@ class ClusterConfig:
     hosts: int = 3
     ttl_s: float = 3.0
     lease_s: float = 0.0
+    check_in_s: float = 0.0  # no raise depends on check-ins, and they would multiply the states
     quarantine_s: float = 5.0
     with_replica: bool = False
     immediate: frozenset[str] = frozenset()
@@ -343,6 +344,7 @@ class ManualCluster:
             installed=host.installed,
             lowest=host.lowest,
             lease_s=self.config.lease_s,
+            check_in_s=self.config.check_in_s,
             quarantine_s=self.config.quarantine_s,
             bootstrap_expect=self.config.hosts,
         )

@@ -62,7 +62,12 @@ def cut_locks(fault: Injection) -> bool:
 
 
 @on_a_machine
-def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
+def cut(
+    fault: Injection,
+    machine: Machine,
+    flags: tuple[str, ...],
+    for_s: tuple[float, float] = (0.2, 10.0),
+) -> None:
     """Cut some connections of a random machine for a while.
 
     `flags` names the attributes of the machine's `Link` that are set meanwhile, such as
@@ -76,7 +81,7 @@ def cut(fault: Injection, machine: Machine, flags: tuple[str, ...]) -> None:
             setattr(machine.link, flag, False)
         reconnect(fault, machine)
 
-    fault.later(0.2, 10.0, heal)
+    fault.later(*for_s, heal)
 
 
 def reconnect(fault: Injection, machine: Machine) -> None:

@@ -32,12 +32,12 @@ _FLAPS = 4
 _CRASH_LOOPS = 0.6
 
 
-def kill(fault: Injection) -> bool:
-    """Kill a random node, and start it again after a few seconds.
+def kill(fault: Injection, for_s: tuple[float, float] = (0.05, 8.0)) -> bool:
+    """Kill a random node, and start it again after a time within `for_s`.
 
     Return False if no node is running.
     """
-    return fault.strike(lambda machine: fault.restart(machine, 0.05, 8.0))
+    return fault.strike(lambda machine: fault.restart(machine, *for_s))
 
 
 @on_a_machine

@@ -394,6 +394,24 @@ def roll_out(fault: Injection) -> bool:
     return started
 
 
+def roll_out_slowly(fault: Injection) -> bool:
+    """Start an upgrade that lasts long enough for a dead member to be noticed during it.
+
+    Return False if none was started.
+    """
+    world, record = fault.world, fault.world.store.state.record
+    if record is None or record.acting is None or record.acting == world.versions[-1]:
+        return False
+    strategy = Strategy(
+        BUDGET,
+        soak_ms=fault.rng.choice((0, 2000, 4000)),
+        bake_ms=fault.rng.choice((0, 15_000)),
+        on_unhealthy=fault.rng.choice((*OnUnhealthy,)),
+    )
+    newer = world.versions[world.versions.index(record.acting) + 1]
+    return world.command(commands.StartRollout(newer, "operator", strategy=strategy))
+
+
 def _run_failing_task(fault: Injection) -> bool:
     """Let all nodes restart or run a named task, which fails on one of them.
 

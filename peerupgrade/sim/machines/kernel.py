@@ -46,6 +46,9 @@ class WorldConfig:
         supervision: The health rules for programs that agents run, or None if they run none.
         gossip_s: The seconds between the packets with which a node checks that other nodes are
             reachable (gossip), or 0 for no gossip.
+        gossip_blocked: The machines that receive no gossip until the faults end.
+        checks_in: Whether nodes check in with the store, as those of older releases do not.
+        older: The machines that do not check in even so.
         writes: Whether programs write shared data. The cluster can downgrade only if they do not.
         prepares: The nodes whose upgrade begins with a prepare step, such as a download.
         checks: The measurements that judge a node after its upgrade. Their value is 1 for a bad
@@ -72,6 +75,9 @@ class WorldConfig:
     probing: Probing | None = None
     supervision: Supervision | None = None
     gossip_s: float = 0.0
+    gossip_blocked: frozenset[str] = frozenset()
+    checks_in: bool = True
+    older: frozenset[str] = frozenset()
     writes: bool = True
     prepares: frozenset[str] = frozenset()
     checks: tuple[Check, ...] = ()
@@ -202,6 +208,7 @@ class Kernel(ABC):
             self.narrate(f"{machine.name} dies")
             machine.node, machine.watching, machine.program = None, False, 0
             machine.life += 1
+            machine.died_s = self.agenda.now_s
 
     def restart(self, machine: Machine, version: int | None = None) -> None:
         """Kill a machine's node and start it again, optionally with another release.

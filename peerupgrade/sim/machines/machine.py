@@ -156,6 +156,7 @@ class Machine:
     node: NodeCore | None = None
     life: int = 0
     paused_until_s: float = 0.0
+    died_s: float = 0.0
     watching: bool = False
     drift: float = 1.0
     drift_since_s: float = 0.0

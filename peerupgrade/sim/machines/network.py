@@ -189,7 +189,8 @@ class Network:
         """Deliver a node's gossip packet after a delay, unless a fault drops or duplicates it."""
         place = effect.to
         parted = (machine.place in self.parted) != (place in self.parted)
-        if machine.link.mute or parted or self._lost():
+        blocked = place in self.world.config.gossip_blocked and not self.world.faults_ended
+        if machine.link.mute or parted or blocked or self._lost():
             return
 
         def arrive() -> None:

@@ -97,6 +97,8 @@ replace_member(known, {
   number = request.number,
   lease_ms = request.lease_ms,
   lease_until_ms = lease_until(request.lease_ms),
+  check_in_ms = request.check_in_ms,
+  checked_in_at_ms = '0',
   address = request.address,
   gossip = request.gossip,
   loopback = request.loopback,

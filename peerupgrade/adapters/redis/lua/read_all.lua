@@ -6,6 +6,9 @@
 -- collection end with its name and are in the same slot.
 local PREFIX = string.match(KEYS[6], '^(.*:)collections$')
 local PURGED_BY_READ = 1000
+if request.calls_roll == '1' then
+  publish(RECORD_CHANNEL, {kind = 'roll_call'}) -- every member answers with a report (R56)
+end
 local collections = {}
 for _, name in ipairs(redis.call('SMEMBERS', KEYS[6])) do
   DATA, ABOUT = PREFIX .. 'data:' .. name, PREFIX .. 'about:' .. name

@@ -1,5 +1,5 @@
--- report: records the state of a member and its installed versions, and renews its lease.
--- Notifies the master only of changes.
+-- report: records the state of a member and its installed versions, renews its lease, and notes that
+-- it has checked in. Notifies the master only of changes.
 --
 -- Changed versions are always recorded, but the member serves only once it is admitted with them
 -- (R31). Refuses another generation, a request that arrives late, and an incarnation that is not
@@ -36,10 +36,13 @@ end
 known.operating, known.operating_key = request.operating, request.operating_key
 known.number = request.number
 known.lease_until_ms = lease_until(known.lease_ms)
+if (known.check_in_ms or '0') ~= '0' then
+  known.checked_in_at_ms = text(now_ms)
+end
 if changed then
   known.changed_at_ms = text(now_ms)
   put_member(known)
 else
-  redis.call('HSET', MEMBERS, request.id, cjson.encode(known)) -- no decision depends on the lease
+  redis.call('HSET', MEMBERS, request.id, cjson.encode(known)) -- the master reads these times when it needs them
 end
 return reply('done')

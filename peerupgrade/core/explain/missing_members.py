@@ -1,0 +1,113 @@
+"""Adds to the blockers of an upgrade which members are down or cut off, and how that is known."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from peerupgrade.core.gossip.view import GossipView
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.messages.packets import Condition
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.reasons.codes import Blocker, Trait
+from peerupgrade.core.reasons.member_reasons import unreachable
+from peerupgrade.core.reasons.node_reasons import cut_off
+from peerupgrade.core.rollout.members import names_in_turn
+
+_REBOOT_MS = 300_000  # a machine that is started again in its upgrade is back within that time
+
+
+def with_missing_members(
+    blockers: Iterable[Blocker],
+    snapshot: Snapshot,
+    liveness: Liveness,
+    gossip: GossipView | None,
+    now_ms: int,
+) -> list[Blocker]:
+    """Return the blockers, with one added for each member that is down or cut off.
+
+    Such members are reported even if no upgrade is in progress. A member that is being upgraded may
+    be rebooting, so it is reported only after a while. If one of the given blockers is about an
+    unresponsive member, it is shown as beginning no earlier than when that member was last heard.
+    """
+    members, cut = snapshot.members, liveness.names(Verdict.CUT_OFF)
+    shown = [cut_off(members[name]) for name in sort_naturally(cut)]
+    named = set(cut)
+    for blocker in blockers:
+        name = blocker.subject
+        if not blocker.code.has(Trait.UNRESPONSIVE) or liveness.is_alive(name):
+            shown.append(blocker)
+        elif name not in cut:  # its advice to start the node again would be wrong
+            heard_ms = last_heard_ms(members[name], gossip, now_ms)
+            shown.append(replace(blocker, since_ms=max(blocker.since_ms, heard_ms)))
+        if blocker.code.has(Trait.UNRESPONSIVE):
+            named.add(name)
+    in_turn = names_in_turn(snapshot) & members.keys()
+    for name in sort_naturally((liveness.names(Verdict.DOWN) | in_turn) - named):
+        member = members[name]
+        since_ms = _gone_since_ms(member, liveness, gossip, now_ms)
+        if name in in_turn:
+            is_missed = since_ms > 0 and now_ms - since_ms >= _REBOOT_MS
+        else:
+            # Platforms kill and freeze containers all the time, and their leases clean up.
+            is_missed = member.membership is MembershipState.SERVING and not member.ephemeral
+        if is_missed:
+            shown.append(unreachable(name, since_ms))
+    return shown
+
+
+def last_heard_ms(member: Member, gossip: GossipView | None, now_ms: int) -> int:
+    """Return when the store or gossip last heard from a missing member; 0 if that is unknown."""
+    by_gossip_ms = gossip.unreachable_since_ms(member.id, now_ms) if gossip is not None else 0
+    return max(by_gossip_ms, member.seen_at_ms if member.check_in_ms else 0)
+
+
+def _gone_since_ms(
+    member: Member, liveness: Liveness, gossip: GossipView | None, now_ms: int
+) -> int:
+    """Return since when a member's node has been gone; 0 if it is not, or if that is unknown.
+
+    A member of an older release is known only to gossip, which soon forgets a node that was stopped
+    cleanly. For such a node, the result is the time of its last report to the store.
+    """
+    if liveness.of(member.id) in (Verdict.DOWN, Verdict.STOPPED):
+        return last_heard_ms(member, gossip, now_ms)
+    if member.check_in_ms or not member.gossip or gossip is None or member.id == gossip.observer:
+        return 0
+    known = gossip.sightings.get(member.id)
+    has_left = known is None or known.heartbeat.condition is Condition.LEFT
+    return member.changed_at_ms if has_left else 0
+
+
+def with_signs_of_life(
+    blockers: Iterable[Blocker],
+    snapshot: Snapshot | None,
+    liveness: Liveness,
+    gossip: GossipView | None,
+) -> list[Blocker]:
+    """Add to each blocker about a missing member when the store and gossip last heard from it.
+
+    The blockers of a member that is known to run lose the advice to exclude it.
+    """
+    shown = []
+    for blocker in blockers:
+        name, evidence = blocker.subject, [blocker.evidence]
+        member = snapshot.members.get(name) if snapshot is not None else None
+        runs = gossip is not None and gossip.is_alive(name)
+        by_gossip = gossip.evidence(name) if gossip is not None else ""
+        if snapshot is None or not snapshot.verified or member is None or not member.check_in_ms:
+            evidence.append(by_gossip)
+        elif not liveness.is_alive(name):
+            silent_s = max(0, snapshot.now_ms - member.seen_at_ms) / 1000
+            evidence.append(f"it last reached the store {silent_s:.0f} s ago")
+            evidence.append(by_gossip if gossip is not None and name in gossip.sightings else "")
+        else:
+            runs |= member.membership is MembershipState.SERVING
+        if not blocker.code.has(Trait.MEMBER):
+            del evidence[1:]
+        text = "; ".join(filter(None, evidence))
+        shown.append(replace(blocker, evidence=text, may_be_gone=blocker.may_be_gone and not runs))
+    return shown

@@ -1,0 +1,61 @@
+"""Keeps the master's knowledge of who is alive as fresh as its decisions need it.
+
+Check-ins are not broadcast, so the master has to read them. At rest it does so rarely, only for its
+metrics and notifications. Before it takes a member down, it calls the roll.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+
+from peerupgrade.core.liveness.roll_call import RollCall, has_check_ins, least_pause_s
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
+
+_WATCHFUL_S, _AT_REST_S = 1.0, 15.0  # between two reads
+
+
+@dataclass(slots=True)
+class Attendance:
+    """The master's latest roll call, and when it must read the check-ins again."""
+
+    _call: RollCall | None = None
+    _ended_s: float | None = -inf  # None while answers are awaited
+
+    @property
+    def called_ms(self) -> int:
+        """The time of the latest roll call on the store's clock, or 0."""
+        return self._call.at_ms if self._call is not None else 0
+
+    @property
+    def is_calling(self) -> bool:
+        """True while members still have time to answer, so that being suspected means little."""
+        return self._ended_s is None
+
+    def called(self, now: float, snapshot: Snapshot) -> None:
+        """Begin to wait for answers. `snapshot` is the store's reply to the roll call."""
+        self._call, self._ended_s = RollCall(snapshot.now_ms, now), None
+
+    def needs_call(self, now: float, snapshot: Snapshot) -> bool:
+        """True if the latest roll call is too old to rely on."""
+        if self._ended_s is None or not has_check_ins(snapshot):
+            return False
+        return now > self._ended_s + least_pause_s(snapshot)
+
+    def next_read_s(
+        self, now: float, snapshot: Snapshot, liveness: Liveness, read_s: float
+    ) -> float:
+        """End the roll call if it is over, and return when the store must be read again.
+
+        `snapshot` was read at `read_s`. The result is infinite if no member checks in.
+        """
+        if self._call is not None and self.is_calling:
+            answers_s = self._call.next_read_s(snapshot, liveness, read_s)
+            if answers_s is not None:
+                return answers_s
+            self._ended_s = now
+        if not has_check_ins(snapshot):
+            return inf
+        is_watchful = has_rollout(snapshot) or liveness.names(Verdict.SUSPECTED)
+        return read_s + max(_WATCHFUL_S if is_watchful else _AT_REST_S, least_pause_s(snapshot))
