@@ -27,6 +27,7 @@ _log = logging.getLogger("peerupgrade")
 _NAME_BYTES_MAX = 128  # names are also used for directories
 _LOCK_SERVERS = (1, 3, 5)
 _LOOPBACK = "127.0.0.1:0"
+GOSSIP_PORT = 7946
 _EPHEMERAL_LEASE_S, _EPHEMERAL_BAKE_S = 30.0, 900.0
 
 NODE = "Node"
@@ -67,7 +68,13 @@ class _NoSeconds(float):
     """
 
 
-_NO_CHANGES, _NO_SECONDS = _NoChanges(), _NoSeconds()
+class _NoAddress(str):
+    """The type of the default of `gossip`, so that an explicit loopback address is always kept."""
+
+    __slots__ = ()
+
+
+_NO_CHANGES, _NO_SECONDS, _NO_ADDRESS = _NoChanges(), _NoSeconds(), _NoAddress(_LOOPBACK)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +86,8 @@ class Settings:
         about(
             NODE,
             "Name of the node, unique in its cluster. An ephemeral node needs none: it adds random"
-            " characters to this name, or to that of its host.",
+            " characters to this name, or to that of its host. An agent replaces {host} by the name"
+            " of its host.",
         ),
     ] = ""
     ephemeral: Annotated[
@@ -316,16 +324,26 @@ class Settings:
         str, about(HTTP, "Address shown to operators and other nodes.", default="its URL")
     ] = ""
 
+    gossip_between_machines: Annotated[
+        bool,
+        about(
+            GOSSIP,
+            f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless gossip is given."
+            " Take the key from the store, unless keyring is given; whoever can read the store can"
+            " then read and forge gossip.",
+            level=levels.ANY,
+        ),
+    ] = False
     gossip: Annotated[
         str,
         about(GOSSIP, "HOST:PORT for gossip, UDP and TCP. Port 0: any free port.", empty="none"),
-    ] = _LOOPBACK
+    ] = _NO_ADDRESS
     advertise: Annotated[
         str,
         about(
             GOSSIP,
             "HOST:PORT at which other nodes reach this node. Port 0: the port of gossip.",
-            default="the address of gossip",
+            default="the address of gossip; on all interfaces, the one that leads to the store",
         ),
     ] = ""
     join: Annotated[
@@ -335,7 +353,11 @@ class Settings:
     keyring: Annotated[
         str,
         PATH,
-        about(GOSSIP, "File with the gossip keys. Required if gossip is not on loopback."),
+        about(
+            GOSSIP,
+            "File with the gossip keys. Beyond loopback, gossip needs this file or"
+            " gossip_between_machines.",
+        ),
     ] = ""
 
     def __post_init__(self) -> None:
@@ -347,6 +369,9 @@ class Settings:
         """
         if isinstance(self.state_dir, Path):
             object.__setattr__(self, "state_dir", str(self.state_dir))
+        if isinstance(self.gossip, _NoAddress):
+            gossip = f"[::]:{GOSSIP_PORT}" if self.gossip_between_machines else _LOOPBACK
+            object.__setattr__(self, "gossip", gossip)
         check_all(self, DECLARED)
         if self.ephemeral or self.observer:
             self._make_ephemeral()
@@ -418,16 +443,17 @@ class Settings:
         if not self.gossip:
             return
         host, _ = split_address(self.gossip)
-        if not self.keyring and not is_loopback(host):
+        if not (self.keyring or self.gossip_between_machines or is_loopback(host)):
             yield ConfigError(
                 f"gossip is {self.gossip}, which other machines can reach, but there is no keyring",
                 hint="create one with `peerupgrade keyring add --new --keyring FILE` and give it"
-                " as keyring, or gossip on 127.0.0.1",
+                " as keyring, or set gossip_between_machines to take the key from the store",
             )
-        if not self.advertise and is_wildcard(host):
+        if not (self.advertise or self.store) and is_wildcard(host):
             yield ConfigError(
                 f"gossip is {self.gossip}, which other nodes cannot use as an address",
-                hint="give advertise, the address at which they reach this node",
+                hint="give advertise, the address at which they reach this node, or a store on"
+                " another machine",
             )
 
     def _check_versions(self) -> None:

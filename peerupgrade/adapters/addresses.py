@@ -6,6 +6,7 @@ import asyncio
 import errno
 import logging
 import socket
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
@@ -67,6 +68,15 @@ async def _look_up(host: str, port: int) -> list[str]:
     loop = asyncio.get_running_loop()
     results = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     return [to_text((str(address[0]), port)) for *_, address in results]
+
+
+async def addresses_of(host: str) -> list[str]:
+    """Return the IP addresses of a host; none if its name cannot be resolved in time."""
+    try:
+        async with asyncio.timeout(RESOLVE_S):
+            return [split_address(address)[0] for address in await _look_up(host, 0)]
+    except (OSError, UnicodeError):  # UnicodeError: not a valid name
+        return []
 
 
 async def resolve_one(what: str, address: str) -> SocketAddress:
@@ -185,12 +195,15 @@ def loopback_id() -> str:
     """Return a text that is equal for two processes only if they share a loopback interface.
 
     Neither the host name nor the machine id can tell: cloned machines and network namespaces share
-    them. The host name is used only on systems without `/proc`.
+    them. The host name is used only on other systems than Linux. If a sandbox hides `/proc`, the
+    result is "", which means unknown.
     """
     try:
         boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
         place = f"{boot} {Path('/proc/self/ns/net').readlink()}"
     except OSError:
+        if sys.platform == "linux":
+            return ""
         place = socket.gethostname()
     return blake2b(place.encode(errors="replace"), digest_size=8).hexdigest()
 

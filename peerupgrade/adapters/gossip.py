@@ -21,7 +21,7 @@ import asyncio
 import logging
 import socket
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, TypeAlias
@@ -34,7 +34,10 @@ from peerupgrade.adapters.addresses import (
     to_target,
     to_text,
 )
+from peerupgrade.adapters.advertising import follows_store, source_towards_store
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.redis.client import StoreClient
+from peerupgrade.adapters.redis.gossip_key import StoredKey
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.errors import ConfigError, FrameError, FrameFault
 from peerupgrade.ports import SendFault, Traffic
@@ -56,11 +59,14 @@ _PAUSE_S = 0.1  # when the process has no free file descriptors
 
 
 @asynccontextmanager
-async def gossip_link(settings: Settings) -> AsyncIterator[GossipLink | None]:
+async def gossip_link(
+    settings: Settings, store: StoreClient | None = None
+) -> AsyncIterator[GossipLink | None]:
     """Open a node's gossip sockets for the duration of a block, and yield the link to them.
 
     Gossip is the exchange of packets directly between nodes, by which they find out which of them
-    are reachable. If the settings turn it off, None is yielded.
+    are reachable. If the settings turn it off, None is yielded. `store` supplies the key if the
+    settings ask for that; without it, the link is only good for checking the settings.
 
     Raises:
         ConfigError: The address cannot be used, or the keyring cannot be read.
@@ -72,6 +78,12 @@ async def gossip_link(settings: Settings) -> AsyncIterator[GossipLink | None]:
         settings.gossip, settings.cluster, keyring=settings.keyring, advertise=settings.advertise
     )
     try:
+        if store is not None and follows_store(settings):
+            await link.advertise_route(
+                partial(source_towards_store, settings.store, settings.gossip)
+            )
+        if store is not None and settings.gossip_between_machines and not settings.keyring:
+            await link.share_key(store, settings.cluster)
         yield link
     finally:
         await link.aclose()
@@ -95,6 +107,7 @@ class GossipLink:
         self._address = address
         self._frames = frames
         self._keyring_file = keyring_file
+        self._stored_key: StoredKey | None = None
         self._traffic = Traffic()
         self._limits = SourceLimits()
         self._loop = asyncio.get_running_loop()
@@ -132,6 +145,20 @@ class GossipLink:
         udp, listener = bind(host, port)
         address = to_text((public_host, public_port or udp.getsockname()[1]))
         return cls((udp, listener), address, frames, keyring_file)
+
+    async def advertise_route(self, find_host: Callable[[], Awaitable[str | None]]) -> None:
+        """Advertise the IP address that `find_host` returns, or loopback if it finds none.
+
+        A node must start even if the name of its store cannot be resolved. No other machine
+        contacts a loopback address, so that choice does no harm.
+        """
+        self._address = to_text((await find_host() or "127.0.0.1", self._udp.getsockname()[1]))
+
+    async def share_key(self, store: StoreClient, cluster: str) -> None:
+        """Encrypt with the cluster's key in the store from now on. The store may be down."""
+        self._stored_key = StoredKey(store, cluster, self._frames)
+        await self._stored_key.agree()
+        self._spawn(self._tasks, self._stored_key.follow())
 
     @property
     def address(self) -> str:
@@ -269,6 +296,8 @@ class GossipLink:
             self._receive(packet, to_text(source))
 
     def _refuse(self, error: FrameError, source: SocketAddress) -> None:
+        if error.fault is FrameFault.UNKNOWN_KEY and self._stored_key is not None:
+            self._stored_key.doubt()
         self._traffic.refused[error.fault] += 1
         level = logging.WARNING if self._traffic.refused[error.fault] == 1 else logging.DEBUG
         _log.log(level, "gossip packet from %s refused: %s", to_text(source), error)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from peerupgrade.adapters.addresses import to_text
+from peerupgrade.adapters.advertising import check_advertised
 from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
 from peerupgrade.adapters.gossip import gossip_link
@@ -328,7 +329,11 @@ async def open_ports(
             known=lambda: own.known,
             heard=own.learn,
         )
-        transport = await stack.enter_async_context(gossip_link(settings))
+        transport = await stack.enter_async_context(gossip_link(settings, own.client))
+        try:
+            await check_advertised(settings)
+        except ConfigError as error:  # the node and its program can do without gossip
+            _log.warning("%s", error)
         ports = Ports(
             store,
             locks,

@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from peerupgrade.adapters.addresses import addresses_of, is_local, to_text
+from peerupgrade.adapters.advertising import source_towards_store
 from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.discovery import is_published, publish, withdraw
 from peerupgrade.api.listener import Listener, open_listener
@@ -126,9 +128,21 @@ async def serve(
     if not settings.ephemeral:  # it writes no file
         await published.enter_async_context(_published(settings, url, tokens))
     host, _ = split_address(settings.listen)
-    split_url = urlsplit(url)
-    public = f"{split_url.scheme}://{socket.getfqdn()}:{split_url.port}"
-    return Listening(url, public if is_wildcard(host) else url, tokens)
+    return Listening(url, await _public_url(settings, url) if is_wildcard(host) else url, tokens)
+
+
+async def _public_url(settings: Settings, url: str) -> str:
+    """Return the URL at which other machines reach a server that listens on all interfaces.
+
+    It has the name of the host, which a certificate needs. Without a certificate, a name that
+    leads only to loopback, or nowhere, is replaced by the address that leads to the store.
+    """
+    host, own = socket.getfqdn(), urlsplit(url)
+    if not settings.certificate and all(map(is_local, await addresses_of(host))):
+        source = await source_towards_store(settings.store, settings.listen)
+        if source is not None and not is_local(source):
+            host = source
+    return f"{own.scheme}://{to_text((host, own.port))}"
 
 
 async def _start_on_demand(

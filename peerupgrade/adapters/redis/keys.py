@@ -82,6 +82,11 @@ class Keys:
         return self._named("writers")
 
     @property
+    def gossip_key(self) -> str:
+        """The key of the hash with the secret that encrypts gossip, for nodes without a keyring."""
+        return self._named("gossip-key")
+
+    @property
     def probe(self) -> str:
         """The key that is used to test whether the server accepts writes."""
         return self._named("probe")
@@ -92,6 +97,7 @@ class Keys:
         hashes = (self.record, self.members, self.excluded, self.steps, *map(self.notes, BOOKS))
         return {
             **dict.fromkeys(hashes, "hash"),
+            self.gossip_key: "hash",
             self.history: "stream",
             self.collections: "set",
             self.lock: "string",

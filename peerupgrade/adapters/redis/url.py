@@ -12,6 +12,7 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.texts import warn_once
+from peerupgrade.settings import is_loopback, is_wildcard
 
 Kind = Literal["tcp", "unix", "sentinel", "cluster"]
 Address = tuple[str, int]
@@ -88,6 +89,11 @@ class StoreUrl:
             case "cluster":
                 rest = f"/{self.db}" if self.db else ""
         return f"{scheme}://{secret}{hosts}{rest}"
+
+    @property
+    def is_remote(self) -> bool:
+        """True if the URL names a host other than loopback. Names are not resolved."""
+        return any(not (is_loopback(host) or is_wildcard(host)) for host, _ in self.hosts)
 
     def __str__(self) -> str:
         return self.redacted

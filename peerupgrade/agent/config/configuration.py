@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 import os
 import re
+import socket
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -36,6 +37,8 @@ from peerupgrade.settings import Settings
 _log = logging.getLogger(__name__)
 
 DEFAULT_FILE = "peerupgrade.toml"
+HOST = "{host}"  # in `name`, so that one file serves all hosts
+_OF_THE_STORE = ("store", "cluster", "lock_servers", "lock_ttl_s", "min_replicas", "quarantine_s")
 # Groups of settings in the order of `--help`, the most used ones first.
 _GROUPS = (
     *(settings.NODE, settings.VERSION, settings.STORE),
@@ -148,21 +151,49 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
     Raises:
         ConfigError: A source cannot be read, or has an unknown setting or an invalid value.
     """
-    chosen: dict[str, Any] = {}
-    for source in (_from_file(file), _from_environment()):
-        _merge(chosen, source)
+    chosen = _from_file_and_environment(file)
     _turn_off(chosen, [name for name, value in options.items() if _is_turned_off(name, value)])
     _merge(chosen, _from_options(options))
     for name in ("store", "token"):
-        path = chosen.get(f"{name}_file")
-        if path:
-            chosen[name] = texts.read_value(located(path), f"{name}_file")
+        _read_secret(chosen, name)
+    if "name" in chosen:
+        chosen["name"] = chosen["name"].replace(HOST, host_name())
     return Configuration(
         node={name: value for name, value in chosen.items() if name in settings.DECLARED},
         agent=AgentSettings(
             **{name: value for name, value in chosen.items() if name in agent_settings.DECLARED}
         ),
     )
+
+
+def read_store_settings(file: str | None = None) -> dict[str, Any]:
+    """Return the given settings that say how to use the store, for a command without a node.
+
+    The sources are those of `read_configuration`. Files that other settings name are not read.
+
+    Raises:
+        ConfigError: A source cannot be read, or has an unknown setting or an invalid value.
+    """
+    chosen = _from_file_and_environment(file)
+    _read_secret(chosen, "store")
+    return {name: chosen[name] for name in _OF_THE_STORE if name in chosen}
+
+
+def host_name() -> str:
+    """Return the name of this host without its domain."""
+    return socket.gethostname().partition(".")[0]
+
+
+def _from_file_and_environment(file: str | None) -> dict[str, Any]:
+    chosen: dict[str, Any] = {}
+    for source in (_from_file(file), _from_environment()):
+        _merge(chosen, source)
+    return chosen
+
+
+def _read_secret(chosen: dict[str, Any], name: str) -> None:
+    if path := chosen.get(f"{name}_file"):
+        chosen[name] = texts.read_value(located(path), f"{name}_file")
 
 
 def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:

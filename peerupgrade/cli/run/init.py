@@ -8,7 +8,6 @@ import pwd
 import re
 import shlex
 import shutil
-import socket
 import stat
 import sys
 from collections.abc import Iterator
@@ -21,7 +20,8 @@ from typing import Annotated, Any
 from cyclopts import Parameter
 
 from peerupgrade.agent.config.command_line import split_command
-from peerupgrade.agent.config.configuration import DECLARED
+from peerupgrade.agent.config.configuration import DECLARED, HOST, host_name
+from peerupgrade.agent.config.hosts import PORTS_TO_OPEN, is_remote
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
@@ -66,6 +66,9 @@ def init(
 
     On a terminal it asks for what is not given. Existing files are never changed.
 
+    If the store is on another machine, the settings turn on gossip between machines, and the
+    same file serves all hosts unless you give a name.
+
     Examples:
         peerupgrade init
         peerupgrade init /etc/peerupgrade --name n1 --run "myapp --port 80"
@@ -76,7 +79,7 @@ def init(
     for path in (settings, unit):
         if path.exists():
             raise ConfigError(f"{path} exists", hint="name another directory, or remove it")
-    default = {"name": socket.gethostname().partition(".")[0]}
+    default = {"name": host_name()}
     answers = {
         setting: _ask(setting, default.get(setting, "")) if value is None else value
         for setting, value in given.items()
@@ -87,7 +90,12 @@ def init(
         check(setting, value, DECLARED[setting].kind)
     directory.mkdir(parents=True, exist_ok=True)
     user = _user(runs_program=bool(answers["run"]))
-    _write(settings, _toml({**answers, "on_stop": "stay"}))
+    values: dict[str, str | bool] = {**answers, "on_stop": "stay"}
+    if has_remote_store := is_remote(answers["store"]):
+        values["gossip_between_machines"] = True
+        if name is None and answers["name"] == default["name"]:
+            values["name"] = HOST
+    _write(settings, _toml(values))
     if user != getpass.getuser():
         shutil.chown(settings, user)
     command = _command()
@@ -95,6 +103,8 @@ def init(
     needed += _programs(answers["installed_command"], answers["run"])
     _write(unit, _unit(settings, user, command, needed))
     print_message(f"wrote {settings} and {unit}")
+    if has_remote_store:
+        print_message(PORTS_TO_OPEN)
     for problem in _service_problems(user, needed):
         print_message(f"warning: the unit cannot be used: {problem}")
     print_message(f"try it: peerupgrade node --config {shlex.quote(str(settings))}")
@@ -112,7 +122,8 @@ def _toml(values: dict[str, Any]) -> str:
     lines = ["# Settings of this node. `peerupgrade settings` prints all others."]
     for setting, value in values.items():
         lines += ["", *(f"# {line}" for line in wrap(DECLARED[setting].description, 96))]
-        lines.append(f"{'' if value else '#'}{setting} = {_toml_text(value)}")
+        text = "true" if value is True else _toml_text(value)
+        lines.append(f"{'' if value else '#'}{setting} = {text}")
     return "\n".join((*lines, *_TABLES))
 
 
