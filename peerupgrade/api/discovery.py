@@ -19,12 +19,16 @@ import stat
 import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import msgspec
 
+from peerupgrade.adapters.addresses import loopback_id
 from peerupgrade.core.model.names import natural_key
+from peerupgrade.core.model.networks import may_be_same
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
+from peerupgrade.settings import is_loopback
 
 _SESSIONS = Path("/run/user")  # has a directory for each user with a session
 _OF_SYSTEMD = Path("/run/peerupgrade/peerupgrade")  # RuntimeDirectory= of the unit
@@ -42,6 +46,8 @@ class Running:
     certificate: str = ""  # a path, or "" if the node does not use TLS
     # Start time of the process, or "" if unknown.
     started: str = field(default="", repr=False, compare=False)
+    # The id of its loopback interface, or "" if unknown.
+    loopback: str = field(default="", repr=False, compare=False)
 
 
 def publish(cluster: str, name: str, url: str, token: str, certificate: str = "") -> Path | None:
@@ -66,7 +72,7 @@ def publish(cluster: str, name: str, url: str, token: str, certificate: str = ""
     if certificate:
         certificate = str(Path(certificate).absolute())
     pid = os.getpid()
-    running = Running(cluster, name, url, pid, token, certificate, _started(pid))
+    running = Running(cluster, name, url, pid, token, certificate, _started(pid), loopback_id())
     return write_private_file(file, msgspec.json.encode(running).decode())
 
 
@@ -108,6 +114,16 @@ def find() -> list[Running]:
     read = map(_read, paths)
     nodes = [running for running in read if running is not None and _is_running(running)]
     return sorted(nodes, key=lambda node: (natural_key(node.cluster), natural_key(node.name)))
+
+
+def find_reachable() -> list[Running]:
+    """Return the nodes of `find`, except those on the loopback of another network namespace."""
+    here = loopback_id()
+    return [
+        node
+        for node in find()
+        if may_be_same(node.loopback, here) or not is_loopback(urlsplit(node.url).hostname or "")
+    ]
 
 
 def is_published(path: Path) -> bool:

@@ -15,6 +15,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.stdout import buffer_stdout
+from peerupgrade.cli.terminal.remedies import keep_options, pasteable
 from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
 from peerupgrade.wording.secrecy import masked
 
@@ -51,6 +52,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     Without `argv`, the arguments of the process are used.
     """
     buffer_stdout()
+    keep_options({})
     words = list(sys.argv[1:] if argv is None else argv)
     if words[:1] == ["node"]:
         from peerupgrade.agent.program.signals import hold_requests
@@ -224,7 +226,7 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
 def _report_error(error: PeerUpgradeError) -> int:
     if _debugging():
         sys.excepthook(type(error), error, error.__traceback__)
-    print(f"peerupgrade: {' '.join(str(error).split())}", file=sys.stderr)
+    print(f"peerupgrade: {pasteable(' '.join(str(error).split()))}", file=sys.stderr)
     return error.exit_code
 
 

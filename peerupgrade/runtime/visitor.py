@@ -22,13 +22,21 @@ _HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is l
 class Visitor(Node):
     """A temporary node through which a command looks at a cluster, without joining it.
 
-    Start it with `start_in_thread`.
+    Start it with `start_in_thread`. `access` has further settings of the store, such as
+    `lock_servers`.
     """
 
-    def __init__(self, store: str, cluster: str) -> None:
+    def __init__(self, store: str, cluster: str, **access: Any) -> None:
+        self._access = access
         token = secrets.token_hex(32)
         settings = Settings(
-            name="command", cluster=cluster, installed="0", store=store, observer=True, token=token
+            name="command",
+            cluster=cluster,
+            installed="0",
+            store=store,
+            observer=True,
+            token=token,
+            **access,
         )
         super().__init__(settings)
         self._internals.role.joins = False
@@ -84,5 +92,6 @@ class Visitor(Node):
             store=self.settings.store,
             observer=True,
             **versions,
+            **self._access,
         )
         return Node(settings)

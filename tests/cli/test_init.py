@@ -24,7 +24,12 @@ def written(run, tmp_path):
 def test_a_node_can_start_with_the_settings(written):
     path = written / "peerupgrade.toml"
     found = read_configuration({}, str(path))
-    assert found.node == {"name": "n1", "store": "redis://:secret@10.0.0.5", "on_stop": "stay"}
+    assert found.node == {
+        "name": "n1",
+        "store": "redis://:secret@10.0.0.5",
+        "on_stop": "stay",
+        "gossip_between_machines": True,
+    }
     assert found.agent.run == "myapp --port 80"
     assert path.stat().st_mode & 0o077 == 0
     text = path.read_text()

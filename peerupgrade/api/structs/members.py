@@ -52,6 +52,8 @@ class Member(Reachability, frozen=True, kw_only=True):
             version), `suspend` (stops when its membership expires), or `serve` (runs in a
             short-lived container, and serves with its last known version).
         release: The release of peerupgrade that it runs.
+        loopback: An id that members have in common if they share a loopback interface. Older
+            releases have none.
     """
 
     name: str = ""
@@ -76,6 +78,7 @@ class Member(Reachability, frozen=True, kw_only=True):
     lease_until_ms: int | None = None
     release: str | None = None
     address: str | None = None
+    loopback: str | None = None
     zone: str = ""
     labels: dict[str, str] = field(default_factory=dict)
     joined_at: str | None = None

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Annotated, NoReturn
+from urllib.parse import urlsplit
 
 import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from peerupgrade.adapters.addresses import addresses_of, is_local, loopback_id
 from peerupgrade.api.client import Client
-from peerupgrade.api.discovery import find
+from peerupgrade.api.discovery import find_reachable
 from peerupgrade.api.structs.status import Output, OutputLine
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
-from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll
+from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll, node_at
 from peerupgrade.cli.terminal.show import Outage, print_message
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.model.networks import may_be_same
 from peerupgrade.errors import NotFoundError, UnavailableError
 
 _PAGE = 1000
@@ -46,7 +48,11 @@ async def logs(
         peerupgrade upgrade logs n2 --follow
     """
     client = await _client_of(name, target)
-    output = await client.output(count=lines)
+    try:
+        output = await client.output(count=lines)
+    except UnavailableError as error:
+        hint = f"{error.hint}. If {name} is on another machine, {_remote_hint(name)}"
+        raise UnavailableError(error.args[0], hint=hint) from error
     if not follow and target.printed_json(client):
         return
     last = _print(output, as_json=target.as_json)
@@ -76,18 +82,43 @@ async def _client_of(name: str, target: Target) -> Client:
 
     Raises:
         NotFoundError: There is no such member, or it serves no HTTP.
+        UnavailableError: It listens on the loopback interface of another machine.
     """
     chosen = choose(target)
-    for running in find():
+    for running in find_reachable():
         if running.name == name and running.cluster == (chosen.cluster or running.cluster):
-            return choose(replace(target, server=running.url)).client
-    members = (await chosen.client.members()).members
+            return node_at(running.url).client
+    response = await chosen.client.members()
+    if response.answered_by == name:  # perhaps through a tunnel, where its own address is useless
+        return chosen.client
+    members = response.members
     named = next((member for member in members if member.name == name), None)
     if named is None or not named.address:
         known = ", ".join(plain(member.name) for member in members if member.address)
         what = "is not a member" if named is None else "has no HTTP address"
         raise NotFoundError(f"{name} {what}", hint=f"nodes that can be asked: {known or 'none'}")
-    return choose(replace(target, server=named.address)).client
+    if not may_be_same(named.loopback or "", loopback_id()) and await _leads_here(named.address):
+        raise UnavailableError(
+            f"{name} runs on another machine, where its address is {plain(named.address)}",
+            hint=_remote_hint(name),
+        )
+    return node_at(named.address).client
+
+
+async def _leads_here(url: str) -> bool:
+    try:
+        host = urlsplit(url if "://" in url else f"//{url}").hostname
+    except ValueError:  # the client says what is wrong with it
+        return False
+    return any(map(is_local, await addresses_of(host or "")))
+
+
+def _remote_hint(name: str) -> str:
+    return (
+        f"run peerupgrade upgrade logs {name} there. To ask from here, give {name} the settings"
+        ' listen = "0.0.0.0:8008", token, and certificate or insecure_http; open that port, and set'
+        " PEERUPGRADE_TOKEN here. If its host name does not lead to it, give it address, too"
+    )
 
 
 def _print(output: Output, *, as_json: bool) -> int:

@@ -8,6 +8,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
+from msgspec.json import decode, encode
+from msgspec.structs import replace
 
 from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
@@ -16,7 +18,7 @@ from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, Upgr
 from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
-from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
 from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
 from peerupgrade.cli.terminal.show import (
     print_hidden,
@@ -66,7 +68,8 @@ async def plan(
         peerupgrade upgrade plan 2.0 --lowest-supported 1.0
         peerupgrade upgrade plan 2.0 --budget 25% --one-zone --soak 10m
     """
-    client = connect(target)
+    asked = choose(target)
+    client = asked.client
     response = await client.plan_upgrade(
         version=version,
         lowest_supported=scope.lowest_supported,
@@ -74,9 +77,25 @@ async def plan(
         sample=sample,
         strategy=chosen.given() or None,  # older nodes only know options that are used
     )
+    if asked.visitor is not None:
+        response = replace(response, warnings=(*response.warnings, *_unchecked(response)))
+        client.received = encode({**decode(client.received), "warnings": response.warnings})
     if not target.printed_json(client):
         _print_plan(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
+
+
+def _unchecked(plan: UpgradePlan) -> Iterator[str]:
+    """Yield warnings about the checks that need a node, for a plan that was made from the store."""
+    yield (
+        "no node was asked, so this plan could not check whether the nodes answer gossip, and"
+        f" whether their commands can run for {plan.version}; repeat it on a machine with a node"
+    )
+    if not plan.lowest_supported:
+        yield (
+            f"this plan could not check whether {plan.version} supports the acting version, because"
+            " only a node can run lowest_supported_command; give --lowest-supported"
+        )
 
 
 def _print_plan(plan: UpgradePlan) -> None:

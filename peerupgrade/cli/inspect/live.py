@@ -9,7 +9,7 @@ from typing import NoReturn
 from peerupgrade.api.discovery import write_private_file
 from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, choose, next_poll
 from peerupgrade.cli.terminal.show import Outage, print_message
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
@@ -34,12 +34,13 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
         peerupgrade ui
         peerupgrade ui --node n2
     """
-    client = connect(target)
+    chosen = choose(target)
+    client = chosen.client
     await client.live()  # says what is wrong better than a browser does
     # Other users can read the arguments of a browser, so the token reaches it by a private file.
     file = write_private_file("ui.html", _REDIRECT.format(url=client.url, token=client.token))
     is_open = await asyncio.to_thread(webbrowser.open, file.as_uri())
-    if target.store:
+    if chosen.visitor is not None:
         print_message(f"serving {client.url}/ui until Ctrl-C; {file} opens it with the token")
         await asyncio.Event().wait()
     if is_open:
@@ -69,7 +70,7 @@ async def watch(*, target: Target = DEFAULT) -> NoReturn:
     outage, ever = Outage(), False
     while True:
         try:
-            client = connect(target)
+            client = choose(target, or_store=not ever).client  # wait for a node that restarts
             async for event in client.events():
                 ever = True
                 outage.end()

@@ -9,6 +9,7 @@ from cyclopts import Parameter
 from peerupgrade.api.structs.upgrade import Admission, Deployment
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
@@ -43,7 +44,7 @@ def _print(response: Deployment) -> None:
         print(f"a new node with {plain(response.version)} is admitted and {outcome}")
     else:
         print(plain(response.error))
-        print(f"-> {plain(response.hint)}")
+        print(f"-> {pasteable(plain(response.hint))}")
     print(f"a member that installs it {_outcome(response.member)}")
 
 

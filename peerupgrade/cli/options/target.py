@@ -4,9 +4,8 @@ Annotations are not postponed here, because cyclopts would resolve them in the m
 """
 
 import asyncio
-import logging
+import re
 from dataclasses import dataclass
-from functools import cache
 from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
 import msgspec
@@ -14,8 +13,9 @@ from cyclopts import Group, Parameter
 
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
-from peerupgrade.api.discovery import Running, directory_of_nodes, find
+from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachable
 from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
@@ -72,7 +72,9 @@ class AskedNode:
     store: Annotated[
         str,
         Parameter(
-            show_default=False, group=_NODE, help="URL of the store, to ask in place of a node."
+            show_default="if no node runs here, that of PEERUPGRADE_STORE or the settings file",
+            group=_NODE,
+            help="URL of the store, to ask in place of a node.",
         ),
     ] = ""
 
@@ -115,10 +117,14 @@ async def next_poll() -> None:
 
 @dataclass(frozen=True, slots=True)
 class ChosenNode:
-    """The node that a command asks: a client for it, and its cluster's name ("" if unknown)."""
+    """The node that a command asks: a client for it, and its cluster's name ("" if unknown).
+
+    `visitor` is the helper in this process that answers from the store, if no real node is asked.
+    """
 
     client: Client
     cluster: str = ""
+    visitor: "Visitor | None" = None
 
 
 def connect(target: AskedNode) -> Client:
@@ -126,50 +132,74 @@ def connect(target: AskedNode) -> Client:
     return choose(target).client
 
 
-def choose(target: AskedNode) -> ChosenNode:
+def choose(target: AskedNode, *, or_store: bool = True) -> ChosenNode:
     """Choose the node that a command asks; return a client for it, and its cluster's name.
 
     The client has the token for that node's HTTP API, if one is known. The token cannot be given as
     an option, because every user of the machine could see it there.
+
+    If no node is named and none runs here, the configured store answers, unless `or_store` is off.
 
     Raises:
         UnavailableError: No node of this user runs on this machine.
         NotFoundError: No running node matches.
         ConfigError: Nodes of several clusters match, or the options contradict each other.
     """
+    keep_options(_typed_options(target))
     if target.store:
         if target.server or target.node:
             raise ConfigError(
                 "--store is given together with a node to ask",
                 hint="remove --store; or --node, --server and PEERUPGRADE_SERVER",
             )
-        visitor = visit(target.store, target.cluster)
-        return ChosenNode(visitor.client(), visitor.settings.cluster)
-    token, server = variable("PEERUPGRADE_TOKEN"), target.server
-    if not server:
-        running = _match(find(), target)
-        return ChosenNode(_client(running, token), running.cluster)
-    if not token:  # a given token always applies
-        for running in find():
-            if running.url == server:
+        return _through(visit(target.store, target.cluster))
+    if target.server:
+        return node_at(target.server)
+    nodes = find_reachable()
+    try:
+        running = _match(nodes, target)
+    except (NotFoundError, UnavailableError) as no_node:
+        if target.node or not or_store:
+            raise
+        from peerupgrade.cli.options.store import visit_configured
+
+        return _through(visit_configured(target.cluster, no_node))
+    return ChosenNode(_client(running, variable("PEERUPGRADE_TOKEN")), running.cluster)
+
+
+def node_at(url: str) -> ChosenNode:
+    """Return the node at a URL, with its own token if it runs here and no other token is given."""
+    token = variable("PEERUPGRADE_TOKEN")
+    if not token:
+        for running in find_reachable():
+            if running.url == url:
                 return ChosenNode(_client(running), running.cluster)
-    return ChosenNode(Client(server, token, client_certificate=own_certificate()))
+    return ChosenNode(Client(url, token, client_certificate=own_certificate()))
 
 
-@cache
 def visit(store: str, cluster: str) -> "Visitor":
-    """Start and return a helper that answers commands from the store, without any node.
+    """Return the helper that answers a command with `--store`, without any node."""
+    from peerupgrade.cli.options.store import visit_given  # it loads the runtime
 
-    Commands use it if they are given `--store`. There is one helper for each store and cluster. It
-    runs in a thread, and ends with the process.
-    """
-    from peerupgrade.runtime.visitor import Visitor  # other commands need not load the runtime
+    return visit_given(store, cluster)
 
-    # The command reports a store that fails, so the warnings of the connections would repeat it.
-    logging.getLogger("peerupgrade.adapters").addHandler(logging.NullHandler())
-    visitor = Visitor(store, cluster or "default")
-    visitor.start_in_thread()
-    return visitor
+
+def _through(visitor: "Visitor") -> ChosenNode:
+    return ChosenNode(visitor.client(), visitor.settings.cluster, visitor)
+
+
+def _typed_options(target: AskedNode) -> dict[str, str]:
+    """Return the options that another command in this shell needs to reach the same node."""
+    options = {"--node": target.node}
+    if target.server != variable("PEERUPGRADE_SERVER"):
+        options["--server"] = re.sub(r"^(\w+://)?.*@", r"\1", target.server)
+    if target.store:
+        from peerupgrade.cli.options.store import without_password
+
+        options["--store"] = without_password(target.store)
+    if target.cluster != variable("PEERUPGRADE_CLUSTER"):
+        options["--cluster"] = target.cluster
+    return {option: value for option, value in options.items() if value}
 
 
 def _client(running: Running, token: str = "") -> Client:
@@ -190,7 +220,7 @@ def _match(running: list[Running], target: AskedNode) -> Running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
             hint="start your program or `peerupgrade node`, or give --server, PEERUPGRADE_SERVER or"
-            f" --store. {_SESSION_HINT}",
+            f" PEERUPGRADE_STORE. {_SESSION_HINT}",
         )
     matching = [
         node

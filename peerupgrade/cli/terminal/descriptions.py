@@ -8,6 +8,7 @@ from peerupgrade.api.concerns import find_concerns
 from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
 from peerupgrade.api.structs.status import Blocker, Hold, Repartition
+from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.core.calendar.windows import with_zones
@@ -50,7 +51,7 @@ def concern_title(one: Concern, now_ms: int | None) -> str:
 
 def concern_lines(one: Concern) -> tuple[str, str]:
     """Return two lines on a reason why an upgrade waits: what was observed, and what to do."""
-    return plain(one.evidence), f"-> {plain(one.remedy)}"
+    return plain(one.evidence), f"-> {pasteable(plain(one.remedy))}"
 
 
 def hold_text(hold: Hold, now_ms: int | None) -> str:

@@ -16,6 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from peerupgrade.api.structs.base import Freshness
+from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.values import moment, plain
 from peerupgrade.errors import ConfigError
 
@@ -23,6 +24,7 @@ _Row = TypeVar("_Row")
 
 _LAST_COLUMN_MIN = 16
 _ROWS_MAX = 60
+_UNBROKEN = "\0"  # stands for a space at which a line must not wrap
 
 
 def print_value(value: object) -> None:
@@ -32,7 +34,7 @@ def print_value(value: object) -> None:
 
 def print_message(text: str) -> None:
     """Print a message for the user to stderr, so that it does not mix with the data on stdout."""
-    print(f"peerupgrade: {plain(text)}", file=sys.stderr)
+    print(f"peerupgrade: {pasteable(plain(text))}", file=sys.stderr)
 
 
 def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
@@ -77,7 +79,7 @@ def print_pairs(pairs: Iterable[tuple[str, str]]) -> None:
 
     table = Table.grid(padding=(0, 2))
     for name, value in pairs:
-        table.add_row(Text(name, style="bold"), Text(value, overflow="fold"))
+        table.add_row(Text(name, style="bold"), Text(pasteable(value), overflow="fold"))
     _print(table)
 
 
@@ -124,7 +126,7 @@ def print_hidden(counts: Mapping[str, int]) -> None:
 
 
 def print_item(head: str, lines: Iterable[str]) -> None:
-    """Print a heading and indented lines. A long path or URL is not split, so it can be copied."""
+    """Print a heading and indented lines. Commands, paths and URLs stay whole, to be copied."""
     from rich.console import Console
     from rich.text import Text
 
@@ -134,7 +136,7 @@ def print_item(head: str, lines: Iterable[str]) -> None:
         Console().width, indent, indent, break_long_words=False, break_on_hyphens=False
     )
     for line in "\n".join(lines).splitlines():
-        print(wrapper.fill(line))
+        print(wrapper.fill(pasteable(line, _UNBROKEN)).replace(_UNBROKEN, " "))
 
 
 def print_staleness(response: Freshness) -> None:
