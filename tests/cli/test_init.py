@@ -38,6 +38,31 @@ def test_a_node_can_start_with_the_settings(written):
     assert read_configuration({}, str(path)).node["labels"] == {"rack": "r1"}
 
 
+@pytest.mark.parametrize("store", ["", "redis://localhost", "unix:///r.sock", "redis://192.0.2.9"])
+def test_only_a_remote_store_makes_one_file_for_all_hosts(run, monkeypatch, store):
+    _, _, err = run("init", "--store", store)
+    monkeypatch.setattr("socket.gethostname", lambda: "second.example")
+    settings = read_configuration({}, None).settings_with("1.0")
+    effects = {"7946" in err, settings.gossip == "[::]:7946", settings.name == "second"}
+    assert effects == {"192" in store}
+    own = read_configuration({"gossip": "127.0.0.1:0"}, None).settings_with("1.0")
+    assert own.gossip == "127.0.0.1:0"
+
+
+def test_install_on_hosts_opens_a_port_only_in_a_first_installation(tmp_path):
+    def added(more=""):
+        (tmp_path / "new").write_text(f'store = "redis://192.0.2.9"\n{more}')
+        command = [sys.executable, "-m", "peerupgrade.agent.config.hosts", "new", "installed"]
+        return subprocess.check_output(command, text=True)
+
+    line = added()
+    assert line.startswith("gossip_between_machines = true")
+    assert added('gossip = ""') == ""
+    for installed in (line, ""):
+        (tmp_path / "installed").write_text(installed)
+        assert added() == installed
+
+
 def test_the_command_to_try_can_be_pasted(run, tmp_path):
     _, _, err = run("init", str(tmp_path / "my etc"), "--name", "n1")
     assert f"peerupgrade node --config '{tmp_path}/my etc/peerupgrade.toml'" in err

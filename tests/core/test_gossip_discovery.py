@@ -102,6 +102,24 @@ def test_a_master_contacts_no_members_of_the_cluster_that_its_store_was_copied_f
     assert introduced(gossip.introduce_members(2.0, members(FAR), unverified_since_ms=1)) == []
 
 
+def test_a_master_ignores_the_members_of_other_networks():
+    gossip = found(started(network="here"))
+    places = {"127.0.0.1:1": "here", "127.0.0.1:2": "", "127.0.0.1:3": "there", FAR: "here"}
+    listed = {at: member(at, gossip=at, loopback=place) for at, place in places.items()}
+    for at_s in (2.0, 7.0):
+        greeted = set(introduced(gossip.introduce_members(at_s, listed)))
+        assert greeted == {"127.0.0.1:1", "127.0.0.1:2"}
+    assert set(gossip.roster.heartbeats) == {"a", "b", *greeted}
+
+
+def test_a_failed_node_is_forgotten_once_it_has_moved_to_another_network():
+    gossip = found(started(network="here"))
+    gossip.roster.update(replace(OTHER, condition=Condition.FAILED))
+    for place, condition in (("here", Condition.FAILED), ("there", Condition.LEFT)):
+        gossip.forget_strangers(2.0, {"b": member("b", gossip="127.0.0.1:1", loopback=place)})
+        assert gossip.roster.heartbeats["b"].condition is condition
+
+
 def test_a_member_that_never_answers_fails():
     """It may have died before all nodes that knew it started again."""
     gossip = found(started())

@@ -31,7 +31,13 @@ def visit_given(store: str, cluster: str) -> Visitor:
         configured = _configured(cluster or "default")
         if given == parse_store_url(place_of(configured.get("store", ""))):
             settings = configured
-    return _visit(**settings | {"cluster": cluster or "default"})
+    try:
+        return _visit(**settings | {"cluster": cluster or "default"})
+    except ConfigError as error:
+        if parse_store_url(settings["store"]).password:
+            raise
+        hint = "if the store needs a password, set PEERUPGRADE_STORE to its whole URL"
+        raise ConfigError(error.args[0], hint=f"{error.hint}; {hint}") from error
 
 
 def visit_configured(cluster: str, no_node: PeerUpgradeError) -> Visitor:

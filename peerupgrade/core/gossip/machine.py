@@ -16,7 +16,7 @@ the next record replaces this one in the meantime.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import assert_never
 
@@ -196,15 +196,20 @@ class Gossip:
         gone = replace(known, condition=Condition.LEFT, reported_by=self._id)
         return self._apply_heartbeats(now, (gone,), spreads=True)
 
-    def forget_strangers(self, now: float, members: Container[str]) -> list[Effect]:
+    def forget_strangers(self, now: float, members: Mapping[str, Member]) -> list[Effect]:
         """Mark unreachable nodes as gone if the store does not list them as members.
 
-        The packets in which they announced that they were leaving must have been lost.
+        The packets in which they announced that they were leaving must have been lost. A member
+        that has moved to another network, or no longer gossips, is gone from this one, too.
         """
         failed = (
             name for name, state in self.roster.not_alive.items() if state is Condition.FAILED
         )
-        gone = [self.roster.heartbeats[name] for name in failed if name not in members]
+        gone = [
+            self.roster.heartbeats[name]
+            for name in failed
+            if name not in members or not members[name].gossips_in(self.config.network)
+        ]
         return [
             effect for known in gone for effect in self.excluded(now, known.id, known.incarnation)
         ]

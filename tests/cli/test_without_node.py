@@ -1,0 +1,88 @@
+"""Commands on a machine without a node, and remedies that can be pasted there."""
+
+import asyncio
+import json
+import os
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from peerupgrade import Node, Settings
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.cli.options.store import without_password
+from peerupgrade.cli.terminal.remedies import keep_options
+from peerupgrade.cli.terminal.show import print_item
+from peerupgrade.errors import ExitCode
+
+
+async def command(*words, **variables):
+    """Runs in its own process, because the helper that asks the store lasts as long as that."""
+    argv, env = [sys.executable, "-m", "peerupgrade", *words], os.environ | variables
+    return await asyncio.to_thread(subprocess.run, argv, env=env, capture_output=True, text=True)
+
+
+@pytest.mark.asyncio
+async def test_the_store_of_the_settings_is_asked(tmp_path):
+    (tmp_path / "peerupgrade.toml").write_text(
+        'cluster = "blue"\nstore_file = "url"\ntoken_file = "missing"'
+    )
+    given = {"name": "a", "installed": "1.0", "cluster": "blue", "state_dir": tmp_path / "a"}
+    async with (
+        EmbeddedServer(tmp_path / "store") as server,
+        Node(Settings(store=server.url, quarantine_s=0, **given)),
+    ):
+        (tmp_path / "url").write_text(server.url)
+        plan = await command("upgrade", "plan", "2.0", "--json")
+        assert "no node of cluster blue runs here" in plan.stderr
+        assert "could not check" in json.loads(plan.stdout)["warnings"][-1]
+        refused = await command("release", "--store", server.url, "--cluster", "blue")
+        remedy = refused.stderr.partition(": peerupgrade ")[2].partition(" shows")[0]
+        assert "--store" in remedy
+        assert "blue" in (await command(*shlex.split(remedy))).stdout
+        assert (await command("status", "--node", "a")).returncode == ExitCode.UNAVAILABLE
+
+
+def test_wrong_settings_do_not_change_the_exit_code(run, monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_STORE", "nonsense")
+    code, _, err = run("status")
+    assert code == ExitCode.UNAVAILABLE
+    assert "The store cannot be asked instead" in err
+
+
+@pytest.mark.usefixtures("node")
+def test_a_node_of_another_network_namespace_is_not_dialled(run, monkeypatch):
+    monkeypatch.setattr("peerupgrade.api.discovery.loopback_id", lambda: "another")
+    assert "no node of this user runs" in run("status")[2]
+
+
+@pytest.mark.parametrize(
+    "url", ["redis://ann:hidden@r", "redis+sentinel://r/m?sentinel_password=hidden"]
+)
+def test_a_remedy_has_no_password(url):
+    assert "hidden" not in without_password(url)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "peerupgrade why{all} shows what blocks it",
+        "peerupgrade upgrade retry n.1{all}, or {first}upgrade skip n.1{all}; or wait",
+        "see `peerupgrade upgrade logs on-1{all}`, then: peerupgrade upgrade start 2.0{all}.",
+        "peerupgrade freeze remove 'Mon 1:00, Tue'{all}",
+        'peerupgrade exclude n1 --confirm-stopped --reason "gone for good"{all}',
+        "peerupgrade data retry|skip|delete notes a:b{all}",
+        "run peerupgrade doctor{cluster} there",
+        "peerupgrade why --node n2{cluster}",
+        "the release of peerupgrade is too old; see peerupgrade guide deploy",
+    ],
+)
+def test_commands_keep_the_options_and_are_never_wrapped(text, capsys):
+    keep_options({"--server": "http://n1:8008", "--cluster": "blue"})
+    print_item("", [text.format(all="", cluster="", first="")])
+    keep_options({})
+    out, options = capsys.readouterr().out, " --server http://n1:8008 --cluster blue"
+    wanted = text.format(all=options, cluster=" --cluster blue", first="peerupgrade ")
+    assert out.split() == wanted.split()
+    assert out.count(options) == text.count("{all}")
