@@ -428,7 +428,7 @@ def test_watch_waits_for_its_node_while_others_run_on_the_machine(run, monkeypat
             yield Event(event="raised", node="n1")
             raise UnavailableError("n1 has ended")
 
-    def connect(_target):
+    def connect(_target, **_options):
         met.append("asked")
         if len(met) == 2:
             raise NotFoundError("no such node runs on this machine")

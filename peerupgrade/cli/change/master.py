@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.errors import NotFoundError, UnavailableError
 
 
 @command("master show", responds="cluster")
@@ -34,8 +35,17 @@ async def resign(*, target: Target = DEFAULT) -> None:
     Examples:
         peerupgrade master resign
     """
-    client = connect(target)
+    chosen = choose(target)
+    client = chosen.client
     if not target.server and not target.node:
-        client = connect(replace(target, node=(await client.cluster()).master))
+        cluster = chosen.cluster if chosen.visitor else target.cluster
+        master = (await client.cluster()).master
+        try:
+            client = connect(replace(target, node=master, cluster=cluster), or_store=False)
+        except (NotFoundError, UnavailableError) as error:
+            raise type(error)(
+                f"the master ({plain(master)}) does not run on this machine",
+                hint="repeat the command on its machine, or give its URL with --server",
+            ) from error
     await client.resign()
     target.print_outcome(client, "the master resigned; another node takes over")

@@ -88,10 +88,9 @@ async def _client_of(name: str, target: Target) -> Client:
     for running in find_reachable():
         if running.name == name and running.cluster == (chosen.cluster or running.cluster):
             return node_at(running.url).client
-    response = await chosen.client.members()
-    if response.answered_by == name:  # perhaps through a tunnel, where its own address is useless
-        return chosen.client
-    members = response.members
+    if target.server and (await chosen.client.cluster()).answered_by == name:
+        return chosen.client  # perhaps through a tunnel, where its own address is useless
+    members = (await chosen.client.members()).members
     named = next((member for member in members if member.name == name), None)
     if named is None or not named.address:
         known = ", ".join(plain(member.name) for member in members if member.address)

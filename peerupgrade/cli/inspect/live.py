@@ -9,7 +9,7 @@ from typing import NoReturn
 from peerupgrade.api.discovery import write_private_file
 from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, choose, next_poll
+from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, choose, connect, next_poll
 from peerupgrade.cli.terminal.show import Outage, print_message
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
@@ -70,7 +70,7 @@ async def watch(*, target: Target = DEFAULT) -> NoReturn:
     outage, ever = Outage(), False
     while True:
         try:
-            client = choose(target, or_store=not ever).client  # wait for a node that restarts
+            client = connect(target, or_store=not ever)  # wait for a node that restarts
             async for event in client.events():
                 ever = True
                 outage.end()

@@ -34,10 +34,10 @@ def visit_given(store: str, cluster: str) -> Visitor:
     try:
         return _visit(**settings | {"cluster": cluster or "default"})
     except ConfigError as error:
-        if parse_store_url(settings["store"]).password:
+        if parse_store_url(settings["store"]).password or "password" not in error.args[0]:
             raise
-        hint = "if the store needs a password, set PEERUPGRADE_STORE to its whole URL"
-        raise ConfigError(error.args[0], hint=f"{error.hint}; {hint}") from error
+        hint = "set PEERUPGRADE_STORE to the whole URL, as in 'redis://:password@host'"
+        raise ConfigError(error.args[0], hint=hint) from error
 
 
 def visit_configured(cluster: str, no_node: PeerUpgradeError) -> Visitor:

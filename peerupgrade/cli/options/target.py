@@ -127,9 +127,9 @@ class ChosenNode:
     visitor: "Visitor | None" = None
 
 
-def connect(target: AskedNode) -> Client:
+def connect(target: AskedNode, *, or_store: bool = True) -> Client:
     """Return a client for the node that the options choose, by default one on this machine."""
-    return choose(target).client
+    return choose(target, or_store=or_store).client
 
 
 def choose(target: AskedNode, *, or_store: bool = True) -> ChosenNode:
@@ -219,8 +219,8 @@ def _match(running: list[Running], target: AskedNode) -> Running:
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
-            hint="start your program or `peerupgrade node`, or give --server, PEERUPGRADE_SERVER or"
-            f" PEERUPGRADE_STORE. {_SESSION_HINT}",
+            hint="start your program or `peerupgrade node`, or give --server, PEERUPGRADE_SERVER,"
+            f" --store or PEERUPGRADE_STORE. {_SESSION_HINT}",
         )
     matching = [
         node
