@@ -329,8 +329,8 @@ class Settings:
         about(
             GOSSIP,
             f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless gossip is given."
-            " Take the key from the store, unless keyring is given; whoever can read the store can"
-            " then read and forge gossip.",
+            " Take the key from the store, unless keyring is given; anyone who can read the store"
+            " can then read and forge gossip.",
             level=levels.ANY,
         ),
     ] = False
@@ -342,8 +342,9 @@ class Settings:
         str,
         about(
             GOSSIP,
-            "HOST:PORT at which other nodes reach this node. Port 0: the port of gossip.",
-            default="the address of gossip; on all interfaces, the one that leads to the store",
+            "HOST:PORT at which other nodes reach this node. Port 0: the port of gossip. Without"
+            " it, a node that gossips on all interfaces uses the address that leads to the store.",
+            default="the address of gossip",
         ),
     ] = ""
     join: Annotated[

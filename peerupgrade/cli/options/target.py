@@ -72,9 +72,10 @@ class AskedNode:
     store: Annotated[
         str,
         Parameter(
-            show_default="if no node runs here, that of PEERUPGRADE_STORE or the settings file",
+            show_default=False,
             group=_NODE,
-            help="URL of the store, to ask in place of a node.",
+            help="URL of the store, to ask in place of a node. If no node runs here, the store of"
+            " PEERUPGRADE_STORE or the settings file is asked.",
         ),
     ] = ""
 
