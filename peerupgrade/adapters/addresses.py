@@ -191,6 +191,14 @@ def to_text(address: tuple[Any, ...]) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def network_namespace() -> str:
+    """Name the network namespace of this process among those of its machine; "" if unknown."""
+    try:
+        return str(Path("/proc/self/ns/net").readlink())
+    except OSError:
+        return ""
+
+
 def loopback_id() -> str:
     """Return a text that is equal for two processes only if they share a loopback interface.
 
@@ -200,7 +208,7 @@ def loopback_id() -> str:
     """
     try:
         boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
-        place = f"{boot} {Path('/proc/self/ns/net').readlink()}"
+        place = f"{boot} {network_namespace()}"
     except OSError:
         if sys.platform == "linux":
             return ""

@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from peerupgrade.adapters.addresses import loopback_id
+from peerupgrade.adapters.addresses import network_namespace
 from peerupgrade.core.model.names import natural_key
 from peerupgrade.core.model.networks import may_be_same
 from peerupgrade.errors import ConfigError
@@ -46,8 +46,9 @@ class Running:
     certificate: str = ""  # a path, or "" if the node does not use TLS
     # Start time of the process, or "" if unknown.
     started: str = field(default="", repr=False, compare=False)
-    # The id of its loopback interface, or "" if unknown.
-    loopback: str = field(default="", repr=False, compare=False)
+    # Its network namespace, or "" if unknown. `loopback_id` would not do: in a container, a
+    # sandboxed unit can see another boot id than the commands beside it.
+    namespace: str = field(default="", repr=False, compare=False)
 
 
 def publish(cluster: str, name: str, url: str, token: str, certificate: str = "") -> Path | None:
@@ -72,7 +73,9 @@ def publish(cluster: str, name: str, url: str, token: str, certificate: str = ""
     if certificate:
         certificate = str(Path(certificate).absolute())
     pid = os.getpid()
-    running = Running(cluster, name, url, pid, token, certificate, _started(pid), loopback_id())
+    running = Running(
+        cluster, name, url, pid, token, certificate, _started(pid), network_namespace()
+    )
     return write_private_file(file, msgspec.json.encode(running).decode())
 
 
@@ -118,11 +121,11 @@ def find() -> list[Running]:
 
 def find_reachable() -> list[Running]:
     """Return the nodes of `find`, except those on the loopback of another network namespace."""
-    here = loopback_id()
+    here = network_namespace()
     return [
         node
         for node in find()
-        if may_be_same(node.loopback, here) or not is_loopback(urlsplit(node.url).hostname or "")
+        if may_be_same(node.namespace, here) or not is_loopback(urlsplit(node.url).hostname or "")
     ]
 
 

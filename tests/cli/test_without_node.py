@@ -53,7 +53,7 @@ def test_wrong_settings_do_not_change_the_exit_code(run, monkeypatch):
 
 @pytest.mark.usefixtures("node")
 def test_a_node_of_another_network_namespace_is_not_dialled(run, monkeypatch):
-    monkeypatch.setattr("peerupgrade.api.discovery.loopback_id", lambda: "another")
+    monkeypatch.setattr("peerupgrade.api.discovery.network_namespace", lambda: "another")
     assert "no node of this user runs" in run("status")[2]
 
 
