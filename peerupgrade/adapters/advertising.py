@@ -61,9 +61,8 @@ async def check_advertised(settings: Settings) -> None:
         _check_given(settings, bound, host)
     elif (source := await source_towards_store(settings.store, settings.gossip)) is None:
         _log.warning(
-            "This node has no gossip address for other machines, because the store's name cannot"
-            " be resolved or no route leads to it. Correct that, or %s.",
-            _HINT,
+            "This node has no gossip address for other machines until the store's name can be"
+            " resolved and a route leads to it."
         )
         return
     elif is_local(host := source):

@@ -54,6 +54,7 @@ STREAMS_MAX = 16  # open streams in each direction
 STREAMS_OF_ONE_SOURCE_MAX = 4  # except from this machine
 KEYRING_S = 1.0  # interval between checks of the keyring file
 _DATAGRAMS_PER_TURN = 64  # then other tasks run
+_ROUTE_S = 2.0  # between two attempts to find the route to the store
 _CHUNK_BYTES = 64 * 1024
 _PAUSE_S = 0.1  # when the process has no free file descriptors
 
@@ -108,6 +109,7 @@ class GossipLink:
         self._frames = frames
         self._keyring_file = keyring_file
         self._stored_key: StoredKey | None = None
+        self._has_route = asyncio.Event()
         self._traffic = Traffic()
         self._limits = SourceLimits()
         self._loop = asyncio.get_running_loop()
@@ -147,12 +149,27 @@ class GossipLink:
         return cls((udp, listener), address, frames, keyring_file)
 
     async def advertise_route(self, find_host: Callable[[], Awaitable[str | None]]) -> None:
-        """Advertise the IP address that `find_host` returns, or loopback if it finds none.
+        """Advertise the IP address that `find_host` returns, or loopback until it finds one.
 
         A node must start even if the name of its store cannot be resolved. No other machine
         contacts a loopback address, so that choice does no harm.
         """
-        self._address = to_text((await find_host() or "127.0.0.1", self._udp.getsockname()[1]))
+        host, port = await find_host(), self._udp.getsockname()[1]
+        self._address = to_text((host or "127.0.0.1", port))
+
+        async def try_again() -> None:
+            await asyncio.sleep(_ROUTE_S)
+            await self.advertise_route(find_host)
+
+        if host is None:
+            self._spawn(self._tasks, try_again())
+        else:
+            self._has_route.set()
+
+    async def routed_address(self) -> str:
+        """Wait until `advertise_route` has found the address, and return it."""
+        await self._has_route.wait()
+        return self._address
 
     async def share_key(self, store: StoreClient, cluster: str) -> None:
         """Encrypt with the cluster's key in the store from now on. The store may be down."""

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 from urllib.parse import urlsplit
 
+from peerupgrade.adapters.advertising import check_advertised
 from peerupgrade.adapters.disk import FileDisk, is_in_use, read_state
 from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.agent.agent_node import AgentNode, read_labels, with_labels
@@ -252,6 +253,8 @@ class Agent:
             raise problem
         runs = bool(earlier.held) or is_in_use(state_directory(settings))
         ListeningSockets.check(self._own.run_listen, is_in_use=runs)
+        if not earlier.node:  # a running agent is replaced in spite of its gossip address
+            await check_advertised(settings)
         await check_store(settings)
 
     def _missing_programs(self) -> Iterator[ConfigError]:

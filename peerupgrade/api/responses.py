@@ -341,6 +341,7 @@ def _member(name: str, member: Member | None) -> members.Member:
         lease_until_ms=member.lease_until_ms,
         release=member.release,
         address=member.address,
+        loopback=member.loopback,
         zone=member.zone,
         labels=dict(member.labels),
         joined_at_ms=member.joined_at_ms,

@@ -335,6 +335,8 @@ class NodeCore:
             case Start():
                 return self.membership.start() + self.prober.reset()
             case DetailsChanged():
+                if event.gossip and self.gossip is not None:
+                    self.gossip.move(now, event.gossip, self.config.loopback)
                 return self.membership.details_changed(now, event)
             case InstalledChanged(installed, lowest):
                 known = (self.membership.config.installed, self.membership.config.lowest)

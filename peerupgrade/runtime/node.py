@@ -28,6 +28,8 @@ from msgspec.structs import replace
 
 from peerupgrade import __version__
 from peerupgrade.adapters.addresses import loopback_id, resolve
+from peerupgrade.adapters.advertising import follows_store
+from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
@@ -250,6 +252,8 @@ class Node(OldNode):
             driver.spawn(notifier_class()(wanted, operations()).run())
         if ports.transport is not None:
             await ports.transport.start(driver.receive_packet)
+        if isinstance(ports.transport, GossipLink) and follows_store(self.settings):
+            driver.spawn(_register_gossip(ports.transport, driver, core.config.gossip))
         if core.config.has_own_program:
             self._stop_at_end = StopAtEnd(self.stop, self.settings.stop_timeout_s)
         for callback in self._internals.after_start:
@@ -1107,6 +1111,12 @@ class Node(OldNode):
 def internals_of(node: Node) -> Internals:
     """Return a node's interface for the rest of this package; programs do not use it."""
     return node._internals  # noqa: SLF001 - this function is the one way to it from outside
+
+
+async def _register_gossip(link: GossipLink, driver: Driver, first: str) -> None:
+    """Register a gossip address that is found only after the start, as when DNS was down."""
+    if (address := await link.routed_address()) != first:
+        driver.feed(DetailsChanged(gossip=address))
 
 
 def _config(settings: Settings, scheme: Scheme) -> NodeConfig:

@@ -58,6 +58,14 @@ def test_everything_that_the_settings_name_is_built(check, run, tmp_path, text, 
     assert wrong in check(text)
 
 
+def test_a_useless_gossip_address_fails_a_check_but_no_replacement(check, tmp_path, monkeypatch):
+    text = 'advertise = "192.0.2.1:7946"'
+    assert "which other machines cannot reach" in check(text)
+    running = {"node": ("default", "a", str(tmp_path / "state"))}
+    monkeypatch.setenv("_PEERUPGRADE_HANDOVER", json.dumps(running))
+    assert check(text) == ""
+
+
 def test_a_port_is_free_or_held_by_the_running_agent(check, tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         listen = f'listen = "127.0.0.1:{taken.getsockname()[1]}"'

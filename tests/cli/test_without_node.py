@@ -44,6 +44,19 @@ async def test_the_store_of_the_settings_is_asked(tmp_path):
         assert (await command("status", "--node", "a")).returncode == ExitCode.UNAVAILABLE
 
 
+@pytest.mark.asyncio
+async def test_logs_of_another_machine_say_what_to_set(tmp_path, monkeypatch):
+    monkeypatch.setattr("peerupgrade.runtime.node.loopback_id", lambda: "another")
+    given = {"name": "a", "installed": "1.0", "address": "http://localhost:1", "quarantine_s": 0}
+    async with (
+        EmbeddedServer(tmp_path / "store") as server,
+        Node(Settings(store=server.url, state_dir=tmp_path / "a", **given)),
+    ):
+        said = await command("upgrade", "logs", "a", PEERUPGRADE_STORE=server.url)
+    assert "a runs on another machine" in said.stderr
+    assert "listen = " in said.stderr
+
+
 def test_wrong_settings_do_not_change_the_exit_code(run, monkeypatch):
     monkeypatch.setenv("PEERUPGRADE_STORE", "nonsense")
     code, _, err = run("status")

@@ -1,10 +1,12 @@
 """Nodes without a keyring agree on a key through the store."""
 
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
 import pytest
 import pytest_asyncio
 
+from peerupgrade import Node
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.gossip import gossip_link
 from peerupgrade.adapters.redis import gossip_key
@@ -13,7 +15,7 @@ from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.packets import Digest, Update
 from peerupgrade.runtime.connections import store_links
 from peerupgrade.settings import Settings
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
 SETTINGS = Settings(name="a", installed="1", gossip="127.0.0.1:0", gossip_between_machines=True)
@@ -72,6 +74,24 @@ async def test_nodes_that_start_without_the_store_trust_nobody_until_it_returns(
     for client in (of_a, of_b):
         await ask(client, "PING")
     await send_until(a, b, lambda traffic: traffic.received)
+
+
+async def test_an_address_that_is_found_late_is_registered(start, server, tmp_path, monkeypatch):
+    routes = [None]
+
+    async def source(*_):
+        return routes[-1]
+
+    async def is_registered():
+        return "127.0.0.2:" in await ask(client, "HGET", "pu:{default}:members", "a")
+
+    monkeypatch.setattr("peerupgrade.adapters.gossip.source_towards_store", source)
+    monkeypatch.setattr("peerupgrade.adapters.gossip._ROUTE_S", 0.01)
+    _, client = await start()
+    given = {"store": server.url, "gossip": "0.0.0.0:0", "state_dir": tmp_path / "a"}
+    async with Node(replace(SETTINGS, quarantine_s=0, **given)):
+        routes.append("127.0.0.2")
+        await eventually(is_registered)
 
 
 async def test_another_server_with_the_same_data_does_not_hand_out_the_key(start, server):

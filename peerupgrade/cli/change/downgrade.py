@@ -10,7 +10,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag
-from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll, visit
+from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
 from peerupgrade.cli.terminal.show import print_item, print_message
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.raising.acting import DecisionKind
@@ -84,9 +84,10 @@ async def start(
         peerupgrade downgrade plan 1.0
         peerupgrade downgrade start 1.0 --reason "2.0 is slow" --wait
     """
-    client = connect(target)
+    chosen = choose(target)
+    client = chosen.client
     requested = await client.start_downgrade(version=version, by=author(by), reason=reason)
-    caretaker = visit(target.store, target.cluster).caretaker() if target.store else None
+    caretaker = chosen.visitor.caretaker() if chosen.visitor is not None else None
     if caretaker is not None:  # no node runs that could decide, so this command must stay
         async with caretaker:
             await is_lowered(client, requested.downgrades, settled=True)

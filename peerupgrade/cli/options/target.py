@@ -153,7 +153,9 @@ def choose(target: AskedNode, *, or_store: bool = True) -> ChosenNode:
                 "--store is given together with a node to ask",
                 hint="remove --store; or --node, --server and PEERUPGRADE_SERVER",
             )
-        return _through(visit(target.store, target.cluster))
+        from peerupgrade.cli.options.store import visit_given  # it loads the runtime
+
+        return _through(visit_given(target.store, target.cluster))
     if target.server:
         return node_at(target.server)
     nodes = find_reachable()
@@ -176,13 +178,6 @@ def node_at(url: str) -> ChosenNode:
             if running.url == url:
                 return ChosenNode(_client(running), running.cluster)
     return ChosenNode(Client(url, token, client_certificate=own_certificate()))
-
-
-def visit(store: str, cluster: str) -> "Visitor":
-    """Return the helper that answers a command with `--store`, without any node."""
-    from peerupgrade.cli.options.store import visit_given  # it loads the runtime
-
-    return visit_given(store, cluster)
 
 
 def _through(visitor: "Visitor") -> ChosenNode:

@@ -46,6 +46,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.networks import network_of
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 
 FANOUT = 3
@@ -138,6 +139,12 @@ class Gossip:
             self.detector.begin(now)
             effects += self._probe_timer()
         return effects
+
+    def move(self, now: float, address: str, loopback: str) -> None:
+        """Give this node a new address, and look for the nodes of that address's network."""
+        self.config = replace(self.config, address=address, network=network_of(address, loopback))
+        self.discovery.network = self.config.network
+        self.discovery.begin(now)
 
     def _may_begin_raise(self, me: Heartbeat) -> bool:
         """True if this node is the last one to get a new version, and serves with it.

@@ -325,8 +325,8 @@ class Registration:
 
 def _is_outdated(request: Admit, config: NodeConfig) -> bool:
     """True if the node's versions, address or labels have changed since it asked to join."""
-    sent = (request.installed, request.lowest, request.address, request.labels)
-    return sent != (config.installed, config.lowest, config.address, config.labels)
+    sent = (request.installed, request.lowest, request.address, request.labels, request.gossip)
+    return sent != (config.installed, config.lowest, config.address, config.labels, config.gossip)
 
 
 def _init(config: NodeConfig, rng: Rng) -> Init:

@@ -219,9 +219,10 @@ class Membership(Following):
         config = self.config
         address = config.address if found.address is None else found.address
         labels = config.labels if found.labels is None else found.labels
-        if (address, labels) == (config.address, config.labels):
+        gossip = config.gossip if found.gossip is None else found.gossip
+        if (address, labels, gossip) == (config.address, config.labels, config.gossip):
             return []
-        self.config = replace(config, address=address, labels=labels)
+        self.config = replace(config, address=address, labels=labels, gossip=gossip)
         registration = self.registration
         # R26: a member that is away is admitted, and so shows the details, when it returns.
         if registration.registered and registration.member_state is not MembershipState.AWAY:

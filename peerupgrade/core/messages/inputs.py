@@ -245,6 +245,7 @@ class DetailsChanged(Struct, frozen=True):
 
     address: str | None = None
     labels: Mapping[str, str] | None = None
+    gossip: str | None = None
 
 
 class SetAway(Struct, frozen=True):
