@@ -17,7 +17,8 @@ from peerupgrade.core.messages.requests import FindSeeds
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.member import Member, MembershipState
 
-_SEARCH_S = 2.0  # between two requests to the store
+_SEARCH_S = 2.0  # between two attempts to find a node
+_SEARCHES_MAX = 3  # answers of the store, after which the fault is probably a port or a key
 _INTRODUCTION_S = 60.0  # between two comparisons with the store's members
 _ANSWER_S = 5.0  # how long a member may take to answer an introduction
 
@@ -35,12 +36,14 @@ class Discovery:
     is_introduced: bool = False  # another node has sent its table
     _is_searching: bool = False
     _search_not_before_s: float = 0.0
+    _searches: int = 0
+    _found: tuple[str, ...] = ()  # in the latest search
     _introduce_not_before_s: float = 0.0
     _introduced: frozenset[str] = frozenset()  # members unknown at the last comparison
 
     def begin(self, now: float) -> None:
         """Start looking for other nodes to ping, so that the store is asked for their addresses."""
-        self._is_searching, self._search_not_before_s = True, now
+        self._is_searching, self._search_not_before_s, self._searches = True, now, 0
 
     def table_received(self) -> None:
         """End the search for peers, because another node has sent its list of nodes."""
@@ -52,11 +55,25 @@ class Discovery:
         `node_id` is this node's own name. The result is empty if the search for other nodes has
         ended, or if the last request was only a moment ago.
         """
-        if not self._is_searching or now < self._search_not_before_s:
+        if not self._is_due(now) or self._searches >= _SEARCHES_MAX:
             return []
         self._search_not_before_s = now + _SEARCH_S
         request = FindSeeds(node_id, rng.getrandbits(32), self.network)
         return [CallStore(Requester.GOSSIP, request, 0)]
+
+    def addresses_to_retry(self, now: float) -> tuple[str, ...]:
+        """Return the addresses of the last search, once the store has been asked often enough.
+
+        Broken gossip can last for months, and must not keep the store busy. If the addresses change
+        meanwhile, the master finds this node.
+        """
+        if not self._is_due(now) or self._searches < _SEARCHES_MAX:
+            return ()
+        self._search_not_before_s = now + _SEARCH_S
+        return self._found
+
+    def _is_due(self, now: float) -> bool:
+        return self._is_searching and now >= self._search_not_before_s
 
     def found_addresses(self, now: float, reply: Reply) -> tuple[str, ...]:
         """Return the gossip addresses to try: the configured ones, and those from the store.
@@ -68,7 +85,9 @@ class Discovery:
         if seeds == () and not self.join:
             self._is_searching = False  # nodes that join later will find this one
         self._search_not_before_s = now + _SEARCH_S
-        return (*self.join, *(seeds or ()))
+        self._searches += seeds is not None
+        self._found = (*self.join, *(seeds or ()))
+        return self._found
 
     def unknown_members(
         self,

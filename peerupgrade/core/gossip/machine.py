@@ -93,7 +93,6 @@ class Gossip:
     discovery: Discovery = field(init=False)
     me: Heartbeat | None = None
     record: ClusterRecord | None = None  # the newest cluster record that the node has applied
-    condition_changes: int = 0  # how often the reachability of any node has changed
     # When gossip showed a later start of this node; None once the store has confirmed this one.
     later_start_heard_s: float | None = None
     _queue: Queue = field(default_factory=Queue)
@@ -357,6 +356,7 @@ class Gossip:
         if self._probes % _RECONNECT_PROBES == 0:
             effects += self._reconnect()
         self._forget_gone(now)
+        effects += self._introduce(self.discovery.addresses_to_retry(now))
         seeds = self.discovery.request_seeds(now, self._id, self.rng)
         return [*effects, *seeds, *self._probe_timer()]
 
@@ -459,8 +459,6 @@ class Gossip:
             if not self.roster.update(heartbeat):
                 continue
             self._changed_s = now
-            before = known.condition if known is not None else Condition.ALIVE
-            self.condition_changes += before is not heartbeat.condition
             self._update_detector(now, heartbeat)
             if spreads:
                 self._forward(heartbeat.id)
