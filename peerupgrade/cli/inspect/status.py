@@ -99,6 +99,7 @@ async def why(*, target: Target = DEFAULT) -> int:
         descriptions.print_blockers(response.blockers or (), response.now_ms, apart=True)
         if response.blockers == ():
             print("no blockers")
+        descriptions.print_findings(response.warnings)
         refused = response.refused_notifications
         if refused:
             print_message(

@@ -9,8 +9,8 @@ from cyclopts import Parameter
 from peerupgrade.api.structs.upgrade import Admission, Deployment
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.terminal.descriptions import print_findings
 from peerupgrade.cli.terminal.remedies import pasteable
-from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
 
@@ -64,7 +64,7 @@ def _outcome(admission: Admission) -> str:
 
 @command("doctor", responds="doctor")
 async def doctor(*, target: Target = DEFAULT) -> int:
-    """Check what a node depends on: store, lock servers, clocks and versions.
+    """Check what a node depends on: store, lock servers, gossip, clocks and versions.
 
     Lock servers are the servers on which the master is elected. Exit code: 5 if there are errors, 0
     if there are only warnings.
@@ -75,10 +75,6 @@ async def doctor(*, target: Target = DEFAULT) -> int:
     client = connect(target)
     findings = (await client.doctor()).findings
     if not target.printed_json(client):
-        for finding in findings or ():
-            hint = (f"-> {plain(finding.hint)}",) if finding.hint else ()
-            print_item(
-                f"{plain(finding.level)}: {plain(finding.subject)}", (plain(finding.text), *hint)
-            )
+        print_findings(findings or ())
     wrong = findings is None or any(finding.level == "error" for finding in findings)
     return ExitCode.NOT_SETTLED if wrong else ExitCode.OK

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from peerupgrade.api.concerns import find_concerns
 from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
-from peerupgrade.api.structs.status import Blocker, Hold, Repartition
+from peerupgrade.api.structs.status import Blocker, Finding, Hold, Repartition
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
@@ -125,3 +125,12 @@ def _options(strategy: Strategy, failed: int) -> Iterator[str]:
     if strategy.failures:
         yield f"{failed} of {strategy.failures} tolerated failures"
     yield _ON_UNHEALTHY[strategy.on_unhealthy]
+
+
+def print_findings(findings: Iterable[Finding]) -> None:
+    """Print the results of checks, each with its level and with what to do about it."""
+    for finding in findings:
+        hint = (f"-> {plain(finding.hint)}",) if finding.hint else ()
+        print_item(
+            f"{plain(finding.level)}: {plain(finding.subject)}", (plain(finding.text), *hint)
+        )

@@ -52,7 +52,7 @@ def gossip_faults(
         yield GossipFault(
             f"The gossip address of {_names(local)} is on loopback, where the other nodes cannot"
             " reach it.",
-            'give all nodes the same keys and the setting gossip = "0.0.0.0:7946"',
+            "give all nodes gossip_between_machines = true, and run `peerupgrade node --check`",
         )
     unheard = [
         member
@@ -78,14 +78,14 @@ def _no_answer(me: Member, unheard: Sequence[Member], wrong_keys: int) -> Gossip
         f"{me.id} gets no answer by gossip from {_names(unheard)}, which the store shows to be"
         " alive. Rollouts go on."
     )
-    keys = "compare `peerupgrade keyring list` on both machines"
+    keys = "give both nodes the same keys (`peerupgrade keyring list`), or neither a keyring"
     path = (
         f"open {first.gossip} and {me.gossip} for UDP and TCP in the firewall, or set `advertise`"
         " if the nodes know each other by other addresses"
     )
     if wrong_keys:
         cause = f"The keys probably differ, because {me.id} has refused packets with another key."
-        return GossipFault(f"{text} {cause}", f"{keys}; if they are equal, {path}")
+        return GossipFault(f"{text} {cause}", f"{keys}; if that does not help, {path}")
     cause = "The port is probably blocked, or the address is wrong."
     return GossipFault(f"{text} {cause}", f"{path}; if that does not help, {keys}")
 
