@@ -9,9 +9,10 @@ from peerupgrade.core.messages.requests import SaveHook
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.record import UpgradeInProgress
+from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, read, requested
@@ -19,6 +20,7 @@ from tests.support.values import replace
 
 HAS = {"before": (V("2.0"),), "migration": (V("2.0"),)}
 STEPS = {HookPhase.BEFORE: frozenset({V("2.0")}), HookPhase.MIGRATION: frozenset({V("2.0")})}
+COMMANDS = {"before_command": (), "migration_command": ()}
 BEFORE = Job(HookPhase.BEFORE, V("1.0"), V("2.0"))
 BEGUN = record(upgrade=UpgradeInProgress("1.0", 1))
 MIGRATION = Job(HookPhase.MIGRATION, V("1.0"), V("2.0"))
@@ -237,3 +239,13 @@ def test_commands_and_hooks_of_programs_do_not_mix():
     agent = member("b", "2.0", steps={"before": (V("2.0"),), "before_command": (V("2.0"),)})
     assert has_both_kinds(snapshot(raising(), agent, member("a", "2.0", steps=HAS)), BEFORE)
     assert not has_both_kinds(snapshot(raising(), agent, member("a", "2.0")), BEFORE)
+
+
+def test_a_migration_that_the_store_has_forgotten_forbids_a_rollback():
+    done = record("2.0", completion=CompletedUpgrade("1.0", "2.0", 1, 6), raised_at_ms=5)
+    restored = replace(done, verification=7)
+    safe = HookState("migration", V("2.0"), "migration_command #1", '"reversible"', finished=True)
+    assert obstacles(at(restored, steps=COMMANDS), V("1.0"))
+    assert not obstacles(at(restored, safe, steps=COMMANDS), V("1.0"))
+    assert not obstacles(at(restored, steps={}), V("1.0"))
+    assert not obstacles(at(done, steps=COMMANDS), V("1.0"))  # the command was added later

@@ -6,6 +6,10 @@ Theory of operation: an embedded node registers hooks for certain versions. An a
 which releases need one, so its commands are hooks of every version that the cluster rises to. A
 command has no checkpoint: the next master runs it from its beginning. It has no time limit either,
 because a conversion may take days.
+
+A migration allows a rollback only if every attempt has said so. An attempt that converts the data
+and is killed says nothing, and the next one finds nothing to convert. So the permission is taken
+out of the store before each attempt starts, and only that attempt can put it back.
 """
 
 from __future__ import annotations
@@ -13,11 +17,11 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
+from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.config.command_line import check_placeholders, command_label
-from peerupgrade.core.model.hooks import REVERSIBLE, HookPhase
+from peerupgrade.core.model.hooks import NO_CHECKPOINT, REVERSIBLE, HookPhase
 from peerupgrade.errors import UnavailableError
-from peerupgrade.runtime.program.hook_callbacks import StepContext
+from peerupgrade.runtime.program.hook_callbacks import HookRecorder, StepContext
 
 ROLLBACK_IS_SAFE = "peerupgrade: rollback is safe"
 _PAUSE_S = (1.0, 15.0)  # after a failure
@@ -39,13 +43,15 @@ class HookCommand:
         self._pause_s = 0.0
         check_placeholders(command_label(self._setting, command), command, "version", others=True)
 
-    async def __call__(self, context: StepContext, previous: str) -> None:
-        """Run the command for the rise of the acting version from `previous` to `context.version`.
+    async def __call__(self, progress: HookRecorder, previous: str) -> None:
+        """Run the command for the rise of the acting version from `previous` to that of the hook.
 
         Raises:
             ProgramError: The command has failed.
             RefusedError: This node should no longer run the hook, so the command was killed.
+            UnavailableError: The store has not recorded the start or the end of this attempt.
         """
+        context, was_reversible = StepContext(progress), progress.state.checkpoint == REVERSIBLE
 
         async def show(output: str) -> None:
             line = output.rpartition("\n")[2][-_NOTE_CHARS_MAX:]
@@ -55,6 +61,7 @@ class HookCommand:
         shortest_s, longest_s = _PAUSE_S
         await asyncio.sleep(self._pause_s)
         self._pause_s = min(longest_s, max(shortest_s, self._pause_s * 2))
+        await progress.save(checkpoint=NO_CHECKPOINT)
         ran = await STEP_PROGRAMS.run(
             self._setting,
             self._command.replace("{version}", context.version),
@@ -62,7 +69,10 @@ class HookCommand:
             variables={"PEERUPGRADE_VERSION": context.version, "PEERUPGRADE_PREVIOUS": previous},
             show=show,
         )
-        ran.check(self._setting)
+        earlier, _, last_line = ran.output.rpartition("\n")
+        # A command that a signal has killed did not get to its last line.
+        says_safe = ran.status >= 0 and last_line.strip() == ROLLBACK_IS_SAFE
+        if says_safe and was_reversible:
+            await progress.save(checkpoint=REVERSIBLE)
+        Ran(ran.status, earlier if says_safe else ran.output).check(self._setting)
         self._pause_s = 0.0
-        is_reversible = ROLLBACK_IS_SAFE in map(str.strip, ran.output.splitlines())
-        await context.save(REVERSIBLE if is_reversible else None)

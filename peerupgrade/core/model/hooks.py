@@ -29,8 +29,10 @@ class HookPhase(StrEnum):
         return f"{self}_command"
 
 
-# The final checkpoint of a migration command that still allows a downgrade.
-REVERSIBLE = "reversible"
+# Checkpoints are JSON. A command has `REVERSIBLE` while every attempt so far has ended by saying
+# that a rollback is safe.
+NO_CHECKPOINT = "null"
+REVERSIBLE = '"reversible"'
 
 
 class HookState(Struct, frozen=True):
@@ -49,7 +51,7 @@ class HookState(Struct, frozen=True):
     phase: str
     version: Version
     name: str
-    checkpoint: str = "null"
+    checkpoint: str = NO_CHECKPOINT
     done: int = 0
     total: int = 0
     started_at_ms: int = 0
@@ -67,17 +69,22 @@ class HookState(Struct, frozen=True):
         return f"{self.phase} {self.version.key} {self.name}"
 
     @property
+    def is_command(self) -> bool:
+        """True for the command of an agent, and False for a function of a program."""
+        return self.name.startswith(f"{self.phase}_command #")  # programs cannot use such a name
+
+    @property
     def forbids_downgrade(self) -> bool:
         """True if this hook, once it has begun, rules out a downgrade to below the hook's version.
 
         A hook is a function or command, such as a migration, that runs once for the cluster. A
         function of the program always rules out the downgrade. An agent's command runs for every
         version, so the same rule would forbid all downgrades. A command therefore counts only if it
-        is a migration that has not reported that it can be reversed.
+        is a migration of which some attempt has not reported that it can be reversed.
         """
-        if not self.name.startswith(f"{self.phase}_command #"):  # programs cannot use such a name
+        if not self.is_command:
             return True
-        return self.phase == HookPhase.MIGRATION and self.checkpoint != f'"{REVERSIBLE}"'
+        return self.phase == HookPhase.MIGRATION and self.checkpoint != REVERSIBLE
 
 
 def command_hook_name(phase: HookPhase, downgrades: int) -> str:

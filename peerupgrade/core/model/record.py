@@ -186,6 +186,15 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return max(self.verification, self.created_at_ms)
 
     @property
+    def may_have_lost_hooks(self) -> bool:
+        """True if the store may have lost writes since the acting version last changed.
+
+        Members restore the record from their disks, but not the progress of hooks. So a migration
+        may have run although the store has no trace of it.
+        """
+        return self.verification > self.raised_at_ms
+
+    @property
     def order(self) -> tuple[int, int]:
         """A key that sorts the successive records of one cluster from old to new.
 

@@ -89,6 +89,7 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
         *_member_obstacles(snapshot, target),
         *_document_obstacles(snapshot, target),
         *_hook_obstacles(snapshot, record.acting, target),
+        *_forgotten_migration(snapshot),
     ]
 
 
@@ -194,13 +195,35 @@ def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Ite
             if not has_command(member, phase)
             for version in hook_versions(member, phase)
         }
+    commands = {(hook.phase, hook.version) for hook in snapshot.steps.values() if hook.is_command}
     for phase, version in sorted(hooks, key=lambda hook: (hook[1], hook[0])):
         if target < version <= acting:
+            evidence = f"the {phase} hooks for {version} have run, and cannot be undone"
+            if (phase, version) in commands:
+                evidence += " (not every attempt is known to have said that a rollback is safe)"
             yield Obstacle(
                 Rule.HOOK_HAS_RUN,
-                f"the {phase} hooks for {version} have run, and cannot be undone",
+                evidence,
                 f"upgrade to a version that fixes {version} instead",
             )
+
+
+def _forgotten_migration(snapshot: FormedSnapshot) -> Iterator[Obstacle]:
+    """Yield an obstacle if the store may have lost what the last `migration_command` has said."""
+    record, phase = snapshot.record, HookPhase.MIGRATION
+    if not record.may_have_lost_hooks or record.completion is None:
+        return
+    known = {hook.version for hook in snapshot.steps.values() if hook.phase == phase}
+    if record.acting not in known and any(
+        has_command(member, phase) for member in snapshot.members.values()
+    ):
+        yield Obstacle(
+            Rule.HOOK_HAS_RUN,
+            f"the store may have lost writes, and does not know whether the {phase.command} of"
+            f" {record.acting} allows a rollback",
+            f"upgrade to a version that fixes {record.acting} instead; or, if you have checked the"
+            f" data yourself, run all agents without {phase.command} during the rollback",
+        )
 
 
 def _can_read(record: ClusterRecord, format_: str, target: Version) -> bool:

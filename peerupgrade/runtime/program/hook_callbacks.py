@@ -32,7 +32,14 @@ from peerupgrade.core.messages.replies import (
     SnapshotRead,
 )
 from peerupgrade.core.messages.requests import ReadSnapshot, SaveHook
-from peerupgrade.core.model.hooks import HookPhase, HookState, command_hook_name
+from peerupgrade.core.model.hooks import (
+    NO_CHECKPOINT,
+    REVERSIBLE,
+    HookPhase,
+    HookState,
+    command_hook_name,
+)
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
@@ -207,7 +214,7 @@ def _encode(checkpoint: Any, name: str, *, keeps_types: bool) -> str:
 
 HookFunction: TypeAlias = Callable[[StepContext], Awaitable[None] | None]
 # An agent's hook, which also gets the version from which the cluster rises.
-HookOfCommand: TypeAlias = Callable[[StepContext, str], Awaitable[None]]
+HookOfCommand: TypeAlias = Callable[[HookRecorder, str], Awaitable[None]]
 _Function = TypeVar("_Function", bound=HookFunction)
 
 
@@ -223,7 +230,7 @@ class Register(Protocol):
 class _Hook:
     version: Version
     name: str
-    run: HookFunction
+    run: Callable[[HookRecorder], Awaitable[None]]
     last: bool
 
 
@@ -266,7 +273,7 @@ class Hooks:
                     f"{phase} {version} has two hooks with the name {hook_name!r}",
                     hint="rename one of them: progress is stored under the name",
                 )
-            self._hooks[phase].append(_Hook(parsed, hook_name, hook, last))
+            self._hooks[phase].append(_Hook(parsed, hook_name, partial(_run_function, hook), last))
             return hook
 
         return add
@@ -318,21 +325,36 @@ class Hooks:
         # The sort is stable, so hooks that are alike in this run in the order of their
         # registration.
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
-            new = HookState(job.phase, hook.version, hook.name)
-            state = saved.get(new.key, new)
+            state = _resumed(HookState(job.phase, hook.version, hook.name), saved, record)
             if not state.finished:
-                await _run(hook.run, HookRecorder(store, effect, state, keeps_types=keeps_types))
+                await _run(hook, HookRecorder(store, effect, state, keeps_types=keeps_types))
 
 
-async def _run_command(hook: HookOfCommand, previous: str, context: StepContext) -> None:
-    await hook(context, previous)
+def _resumed(
+    new: HookState, saved: Mapping[str, HookState], record: ClusterRecord | None
+) -> HookState:
+    """Return the progress from which the next attempt of a hook starts."""
+    state = saved.get(new.key, new)
+    if not state.is_command:
+        return state
+    if record is None or record.may_have_lost_hooks:  # a forgotten attempt may have changed data
+        return replace(state, checkpoint=NO_CHECKPOINT)
+    return state if new.key in saved else replace(new, checkpoint=REVERSIBLE)
 
 
-async def _run(hook: HookFunction, progress: HookRecorder) -> None:
+async def _run_function(hook: HookFunction, progress: HookRecorder) -> None:
+    await call(hook, StepContext(progress))
+
+
+async def _run_command(hook: HookOfCommand, previous: str, progress: HookRecorder) -> None:
+    await hook(progress, previous)
+
+
+async def _run(hook: _Hook, progress: HookRecorder) -> None:
     if not progress.state.number:
         await progress.save()  # shows operators that it has started
     try:
-        await call(hook, StepContext(progress))
+        await hook.run(progress)
     except Exception as error:
         await progress.save_failure(error)
         raise

@@ -3,6 +3,7 @@
 It needs pymongo. MONGODB_URL names the member on this machine, with credentials if it needs them.
 """
 
+import atexit
 import os
 import sys
 import time
@@ -68,8 +69,9 @@ def caught_up():
 
 def raise_features():
     """This also ends a lowering that MongoDB has refused, and that the operator has given up."""
+    # `lower_features` undoes it. An attempt that fails must say so too, after its error.
+    atexit.register(print, "peerupgrade: rollback is safe")
     set_features(os.environ["PEERUPGRADE_VERSION"])
-    print("peerupgrade: rollback is safe")  # `lower_features` undoes it
 
 
 def lower_features():
