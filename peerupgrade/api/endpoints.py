@@ -234,6 +234,13 @@ class DataOperations:
         "Retry, skip or delete records that could not be converted.",
         scope=Scope.ADMIN,
     )
+    skip_migration = Post(
+        "/v1/data/skip-migration",
+        requests.SkipMigration,
+        status.ClusterRecord,
+        "Let a migration that keeps failing count as finished.",
+        scope=Scope.ADMIN,
+    )
     change_partitions = Post(
         "/v1/data/partitions",
         requests.ChangePartitions,

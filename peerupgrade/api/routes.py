@@ -39,6 +39,7 @@ from peerupgrade.core.messages.requests import (
     Resolve,
     ReturnSlot,
     SetHold,
+    SkipMigration,
     SlotOutcome,
     TakeSlot,
 )
@@ -366,6 +367,12 @@ class Handlers:
                 404, f"no parked records: {name!r}", "peerupgrade why lists parked records"
             )
         return conversion.ResolvedRecords(count=reply.count)
+
+    @_answers(Contract.skip_migration)
+    async def _skip_migration(self, request: requests.SkipMigration) -> status.ClusterRecord:
+        version = self._view.scheme.parse(request.version)
+        skip = SkipMigration(version, request.name, request.by, request.reason)
+        return _changed(await self._view.submit(skip))
 
     @_answers(Contract.change_partitions)
     async def _change_partitions(self, request: requests.ChangePartitions) -> status.ClusterRecord:

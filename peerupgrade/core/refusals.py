@@ -143,6 +143,10 @@ def _message(refused: Refused, node_id: str) -> tuple[str, str]:
             " --unused; if it has left the cluster for good, add --gone",
         ),
         Rule.NO_SLOT: (f"{node_id!r} has no slot", "peerupgrade members lists all slots"),
+        Rule.NO_MIGRATION: (
+            "no migration of this version and name has begun and is unfinished",
+            "peerupgrade why shows the version and the name of each",
+        ),
         Rule.NO_HOLD: ("no hold is set", "peerupgrade status shows the cluster"),
         Rule.NO_PAUSE: ("no pause is set", "peerupgrade status shows the cluster"),
         Rule.REPARTITION_UNDER_WAY: (

@@ -25,6 +25,7 @@ _Promise: TypeAlias = (
     | requests.SetRepartition
     | requests.Exclude
     | requests.TakeSlot
+    | requests.SkipMigration
 )
 REPLICA_LAG_S = (
     1.0  # a primary without its replica accepts writes this long (`min-replicas-max-lag`)

@@ -1,6 +1,7 @@
 """Agents run commands once for the cluster around a raise, and know which releases fit."""
 
 import json
+import shlex
 import signal
 
 import pytest
@@ -103,6 +104,19 @@ async def test_a_migration_that_is_owed_runs_with_a_later_release(agents):
     await until(lambda: runs(agents)[-1].endswith("3.0"))
     await agents.nothing_blocks("a")
     assert [run.split()[-1] for run in runs(agents)[-2:]] == ["2.0", "3.0"]
+
+
+async def test_the_remedy_of_a_broken_migration_lets_its_fix_through(agents):
+    (agents.directory / "migration").write_text('test "$PEERUPGRADE_VERSION" != 2.0')
+    await agents.form("a", **settings(agents, "migration"))
+    agents.install("a", "2.0")
+    await why_says(agents, "skip-migration")
+    _, why, _ = await agents.ask("a", "why")
+    (remedy,) = (one["remedy"] for one in why["blockers"] if one["code"] == "migration")
+    code, _, said = await agents.ask("a", *shlex.split(remedy.rpartition("peerupgrade ")[2]))
+    assert code == ExitCode.OK, said
+    await upgrade(agents, "2.1")
+    assert runs(agents)[-1] == "migration 2.0 2.1"
 
 
 async def test_an_older_master_makes_way(agents, last_release):

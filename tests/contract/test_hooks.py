@@ -5,7 +5,7 @@ import pytest_asyncio
 
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Unverified
-from peerupgrade.core.messages.requests import Claim, SaveHook, SetHold
+from peerupgrade.core.messages.requests import Claim, SaveHook, SetHold, SkipMigration
 from tests.contract import stage as base
 from tests.contract.stage import HOUR_MS, V1, V2, V3, V11, admit, commit, formed, told
 
@@ -129,3 +129,18 @@ async def test_members_say_which_steps_they_have(stage):
     steps = {"before": (V2,), "migration": (V2,)}
     await stage.call(admit("b", "b1", steps=steps))
     assert stage.state.members["b"].steps == steps
+
+
+async def test_an_operator_can_skip_only_an_unfinished_migration(stage):
+    skip = SkipMigration(V2, "fill", "ann", "done by hand")
+    await migrating(stage)
+    await told(stage, skip, Refused, "no_migration")
+    await told(stage, save(stage, "migration", failure="no room"), Done)
+    await told(stage, skip, Done)
+    assert (step(stage).finished, step(stage).forbids_downgrade) == (True, True)
+    await told(stage, save(stage, "migration", number=2), Refused, "step_finished")
+    await told(stage, skip, Refused, "no_migration")
+    await stage.change_identity()
+    await told(stage, skip, Unverified)
+    await stage.flush()
+    await told(stage, skip, Unverified)

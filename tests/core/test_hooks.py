@@ -45,7 +45,7 @@ def at(the_record, *states, steps=HAS, **changes):
 
 
 def state(done=0, total=0, phase=HookPhase.BEFORE, version="2.0", **changes):
-    began = {"started_at_ms": 990_000}
+    began = {"started_at_ms": 990_000, "saved_at_ms": 990_000}
     return HookState(phase, V(version), "fill", done=done, total=total, **(began | changes))
 
 
@@ -249,3 +249,45 @@ def test_a_migration_that_the_store_has_forgotten_forbids_a_rollback():
     assert not obstacles(at(restored, safe, steps=COMMANDS), V("1.0"))
     assert not obstacles(at(restored, steps={}), V("1.0"))
     assert not obstacles(at(done, steps=COMMANDS), V("1.0"))  # the command was added later
+
+
+# --- withdrawn releases ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", ["fill", "before_command #1"])
+@pytest.mark.parametrize("fixed", ["2.0", "2.1"])
+def test_the_hook_of_a_release_that_was_rolled_back_is_no_longer_due(name, fixed):
+    again = raising(floor=V(fixed), floor_at_ms=995_000, upgrade=UpgradeInProgress("1.0", 994_000))
+    failed = replace(state(failure="no room"), name=name)
+    view = snapshot(again, member("a", fixed), steps={failed.key: failed})
+    assert (due_hooks(view), codes(view)) == (frozenset(), [])
+
+
+@pytest.mark.parametrize(
+    "the_record",
+    [
+        raising(floor_at_ms=995_000),
+        raising(floor=V("2.1"), floor_at_ms=980_000),
+        raising(floor=V("2.1"), floor_at_ms=995_000, announced_steps=(("before", V("2.0")),)),
+    ],
+    ids=["after a hold", "of a late member", "kept by the fix"],
+)
+def test_a_hook_that_was_not_withdrawn_stays_due(the_record):
+    assert due_hooks(at(the_record, state(failure="no room"), steps={})) == {V("2.0")}
+
+
+def test_a_newer_release_on_every_member_supersedes_a_raise_that_waits_for_hooks():
+    waiting = raising(announced_steps=(("before", V("2.0")),))
+    fixed, knowledge = member("a", "2.1", steps=COMMANDS), MasterKnowledge(hooks=True)
+    assert next_decision(snapshot(waiting, fixed, member("b", "2.0")), 0, knowledge) is None
+    for kind in (DecisionKind.FLOOR_WITHDRAWN, DecisionKind.FLOOR):
+        decision = next_decision(snapshot(waiting, fixed), 0, knowledge)
+        assert decision.kind is kind
+        waiting = decision.record
+    assert due_hooks(snapshot(waiting, fixed)) == {V("2.1")}
+
+
+def test_the_run_of_a_command_before_a_downgrade_does_not_count():
+    again = settled(downgrades=1, announced_steps=(("migration", V("2.0")),))
+    earlier = HookState("migration", V("2.0"), "migration_command #1", finished=True)
+    assert due_hooks(at(again, earlier, steps={})) == {V("2.0")}

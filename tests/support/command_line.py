@@ -29,6 +29,7 @@ ARGUMENTS = {
     "data pause": ("--reason", "x"),
     "data retry": ("notes",),
     "data skip": ("notes",),
+    "data skip-migration": ("2.0", "fill"),
     "data delete": ("notes",),
     "data repartition": ("2",),
 }

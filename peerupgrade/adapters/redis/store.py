@@ -75,6 +75,7 @@ from peerupgrade.core.messages.requests import (
     SetHold,
     SetRepartition,
     SetRollout,
+    SkipMigration,
     TakeSlot,
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
@@ -146,6 +147,7 @@ _ACKNOWLEDGED = (
     SetRepartition,
     Exclude,
     TakeSlot,
+    SkipMigration,
 )
 _DURABLE = (*_ACKNOWLEDGED, Claim, Commit, Fence)
 _SLOT = "_slot:"
@@ -340,7 +342,7 @@ class RedisStore:
             names += (keys.collections, keys.steps)
         elif isinstance(request, Commit):
             names.append(keys.collections)
-        elif isinstance(request, SaveHook):
+        elif isinstance(request, SaveHook | SkipMigration):
             names.append(keys.steps)
         known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))

@@ -41,6 +41,7 @@ class HookCommand:
         self._setting = phase.command
         self._command = command
         self._pause_s = 0.0
+        self._version = ""  # of the last attempt
         check_placeholders(command_label(self._setting, command), command, "version", others=True)
 
     async def __call__(self, progress: HookRecorder, previous: str) -> None:
@@ -58,6 +59,8 @@ class HookCommand:
             with suppress(UnavailableError):
                 await context.save({"note": line} if line else None)
 
+        if context.version != self._version:
+            self._version, self._pause_s = context.version, 0.0
         shortest_s, longest_s = _PAUSE_S
         await asyncio.sleep(self._pause_s)
         self._pause_s = min(longest_s, max(shortest_s, self._pause_s * 2))

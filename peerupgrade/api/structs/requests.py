@@ -204,6 +204,19 @@ class ResolveParked(Request, frozen=True, kw_only=True):
     by: Line
 
 
+class SkipMigration(Request, frozen=True, kw_only=True):
+    """A request to let a migration that has begun count as finished.
+
+    Attributes:
+        version, name: The version and the name of the migration, as `/v1/why` shows them.
+    """
+
+    version: VersionText
+    name: Line
+    by: Line
+    reason: Text = ""
+
+
 class ChangePartitions(Request, frozen=True, kw_only=True):
     """A request to change the number of parts (partitions) into which shared data is split.
 

@@ -1,4 +1,4 @@
-"""Shared data: `data show`, `pause`, `resume`, `retry`, `skip`, `delete`, `repartition`."""
+"""Shared data: `data show|pause|resume|retry|skip|delete|skip-migration|repartition`."""
 
 from __future__ import annotations
 
@@ -114,6 +114,30 @@ async def delete(
         peerupgrade data delete notes monday
     """
     await _resolve(collection, key, "delete", author(by), target)
+
+
+@command("data skip-migration", responds="skip_migration")
+async def skip_migration(
+    version: Annotated[str, Parameter(help="Version of the migration.")],
+    name: Annotated[str, Parameter(help="Its name, as `peerupgrade why` shows it.")],
+    /,
+    *,
+    reason: NotedReason = "",
+    by: By = None,
+    target: Target = DEFAULT,
+) -> None:
+    """Let a migration that keeps failing count as finished.
+
+    Use it if you have done its work by hand, or if the next release does that work. It cannot be
+    undone: the migrations that follow it run, and the data version rises, which admits releases
+    that cannot read older data.
+
+    Examples:
+        peerupgrade data skip-migration 2.0 fill_column --reason "2.1 fills it"
+    """
+    client = connect(target)
+    await client.skip_migration(version=version, name=name, by=author(by), reason=reason)
+    target.print_outcome(client, f"the migration {name!r} of {version} is skipped")
 
 
 @command("data repartition", responds="change_partitions")

@@ -8,10 +8,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.model.hooks import HookPhase, HookState, Job
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job, command_hook_name
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.record import FormedRecord
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord
 from peerupgrade.core.model.schemes import parse_scheme
 from peerupgrade.core.model.snapshot import Snapshot, is_formed, once_for_each
 from peerupgrade.core.model.versions import Version
@@ -135,7 +135,7 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
 
     Hooks are functions that run once for the cluster, before or after the acting version rises. A
     version counts if a member has hooks for it, if the cluster record notes that a member had some
-    that have not begun, or if one of its hooks has begun and not finished.
+    that have not begun, or if one of its hooks has begun, and is neither finished nor withdrawn.
     """
     record = snapshot.record
     job = record.job if record is not None else None
@@ -147,15 +147,40 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
         if member.steps
         for version in hook_versions(member, job.phase)
     }
-    begun = {
-        hook.version
-        for hook in snapshot.steps.values()
-        if hook.phase == job.phase and not hook.finished
-    }
-    known = {hook.version for hook in snapshot.steps.values() if hook.phase == job.phase}
+    hooks = _begun_hooks(snapshot)
+    begun = {hook.version for hook in hooks if not hook.finished}
+    known = {hook.version for hook in hooks}
     had = {version for phase, version in record.announced_steps if phase == job.phase} - known
     # mutant: R13g
     return frozenset(version for version in there | begun | had if job.covers(job.phase, version))
+
+
+def _begun_hooks(snapshot: Snapshot) -> list[HookState]:
+    """Return the stored progress of the hooks that belong to the current phase of the upgrade."""
+    record = snapshot.record
+    if record is None or (job := record.job) is None:
+        return []
+    return [
+        hook
+        for hook in snapshot.steps.values()
+        if job.covers(hook.phase, hook.version) and not _is_withdrawn(hook, record, job)
+    ]
+
+
+def _is_withdrawn(hook: HookState, record: ClusterRecord, job: Job) -> bool:
+    """True if a hook's progress is left over from a release that was rolled back or replaced.
+
+    The store keeps all progress, because a later release may register the same hook.
+    """
+    if hook.is_command and hook.name != command_hook_name(job.phase, record.downgrades):
+        return True
+    # The cluster acts at the version of a migration, so its work is owed whatever is installed.
+    if job.phase is HookPhase.MIGRATION or (hook.phase, hook.version) in record.announced_steps:
+        return False
+    # A member that joins during a raise brings hooks that were not announced. They stay due.
+    if hook.version < job.upto:
+        return hook.is_command or hook.saved_at_ms < record.floor_at_ms
+    return record.upgrade is not None and hook.saved_at_ms < record.upgrade.started_at_ms
 
 
 def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedRecord:
@@ -230,11 +255,7 @@ def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
     Hooks are functions that run once for the cluster, such as migrations. `now_ms` is the time on
     the store's clock.
     """
-    record = snapshot.record
-    job = record.job if record is not None else None
-    if job is None:
-        return []
-    due = (hook for hook in snapshot.steps.values() if job.covers(hook.phase, hook.version))
+    due = _begun_hooks(snapshot)
     return [
         HookProgress(hook, _remaining_s(hook, now_ms))
         for hook in sorted(due, key=lambda hook: (hook.version, hook.started_at_ms, hook.name))

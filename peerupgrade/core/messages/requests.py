@@ -388,6 +388,15 @@ class SaveHook(Struct, frozen=True):
     failure: str = ""
 
 
+class SkipMigration(Struct, frozen=True):
+    """Record, on an operator's order, that a migration which has begun counts as finished."""
+
+    version: Version
+    name: str
+    by: str
+    reason: str = ""
+
+
 class Attach(Struct, frozen=True):
     """Send the state on a node's disk to a store that may have lost writes.
 
@@ -446,6 +455,7 @@ ControlRequest: TypeAlias = (
     | Claim
     | Commit
     | SaveHook
+    | SkipMigration
     | Attach
 )
 
@@ -651,6 +661,7 @@ OperatorRequest: TypeAlias = (
     | TakeSlot
     | ReturnSlot
     | Exclude
+    | SkipMigration
 )
 DataRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert | Audit | Resolve
 ServerRequest: TypeAlias = ControlRequest | DataRequest  # carried out by one server

@@ -27,6 +27,7 @@ class HistoryKind(Described):
     PAUSED = "paused", "An operator has paused data conversion."
     RESUMED = "resumed", "An operator has resumed data conversion."
     PARKED = "parked:", "An operator has retried, skipped or deleted parked records."
+    MIGRATION_SKIPPED = "migration skipped:", "An operator has let a migration count as finished."
     SLOT_TAKEN = "slot taken", "A node may be taken down."
     SLOT_RETURNED = "slot returned", "The node is back."
     ROLLOUT_TO = "rollout to", "An operator has started a rollout."

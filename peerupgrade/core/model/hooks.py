@@ -43,7 +43,7 @@ class HookState(Struct, frozen=True):
             which version.
         checkpoint: Where the hook continues, as JSON that only the hook understands.
         done, total: The progress, in units that the hook chooses. A total of 0 means unknown.
-        finished: Whether the hook has succeeded, after which it never runs again.
+        finished: Whether the hook has succeeded or was skipped, after which it never runs again.
         failure: Why its last run failed.
         number: The sequence number of the latest save. Older saves that arrive late are refused.
     """

@@ -84,6 +84,7 @@ class Rule(Described):
         "A member has a version that is older still.",
     )
     HOOK_HAS_RUN = "step_has_run", "Hooks of the program have run that cannot be undone."
+    NO_MIGRATION = "no_migration", "No unfinished migration has this version and name."
     NO_HOLD = "no_hold", "No hold is set."
     NO_BAKE = "no_bake", "No bake time is running."
     NO_FREEZE = "no_freeze", "There is no such freeze."

@@ -32,7 +32,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.hooks import Job
+from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX
 from peerupgrade.core.model.record import (
     ClusterRecord,
@@ -42,6 +42,7 @@ from peerupgrade.core.model.record import (
 )
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.bake import due_bake
 from peerupgrade.core.raising.blockers import (
     conversion_blockers,
@@ -358,11 +359,12 @@ def _continue_raise(
     """Return the master's next step in an announced rise of the acting version.
 
     The step gives the rise up if an operator's hold, a period without upgrades or a rollout forbids
-    it, or if a member has an older release. The result is None while the master must wait.
+    it, if a member has an older release, or if a newer one has superseded it. The result is None
+    while the master must wait.
     """
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
-    if lowest is None or lowest < target or is_held:
+    if lowest is None or lowest < target or is_held or _is_superseded(record, lowest):
         return _withdraw_floor(snapshot, record)
     if is_raise_blocked(snapshot, now_ms):
         return None
@@ -383,6 +385,18 @@ def _continue_raise(
     return Decision(
         DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
     )
+
+
+def _is_superseded(record: FormedRecord, lowest: Version) -> bool:
+    """True if a raise still waits for the `before` hooks of a release that all members have left.
+
+    Those hooks may never succeed, and the newer release may be their fix. The cluster then rises
+    straight to `lowest`, the oldest installed version, with the hooks that the members have now.
+    """
+    if lowest <= record.floor or record.prepared == record.floor:
+        return False
+    has_hooks = any(phase == HookPhase.BEFORE for phase, _ in record.announced_steps)
+    return has_hooks and record.downgraded_from is None  # else the next floor would be the same
 
 
 def _withdraw_floor(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
@@ -203,6 +204,8 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
         remedy = f"wait: {record.master}, the master, runs it"
         if state.failure:
             remedy = "fix what it reports; the master tries again by itself"
+    if state.failure or not able:
+        remedy += f". {_way_out(state)}"
     if state.failure:
         evidence += f" failed: {state.failure}"
     elif state.total:
@@ -216,6 +219,17 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
         evidence += f"; {checkpoint['note']}"
     subject, runs = f"{state.version} {state.name}", bool(able) and not state.failure
     return Blocker(code, subject, state.started_at_ms, evidence, remedy, runs)
+
+
+def _way_out(hook: HookState) -> str:
+    """Say how to get past a hook that cannot succeed in the release that has brought it."""
+    if hook.phase == HookPhase.BEFORE:
+        return "Or install a newer release that fixes it, or the previous one, on every node"
+    skip = shlex.join(("peerupgrade", "data", "skip-migration", str(hook.version), hook.name))
+    fix = f"A newer release can register a corrected {hook.name!r} for {hook.version}"
+    if hook.is_command:
+        fix = "The command of a newer release runs only after this one"
+    return f"{fix}. If its work is done, or can be left to a newer release: {skip}"
 
 
 def hooks_not_begun(
@@ -242,7 +256,7 @@ def before_step(version: Version, since_ms: int, action: str, *, is_passing: boo
     return Blocker(before_step.code, str(version), since_ms, evidence, action, is_passing)
 
 
-@reason("Wait, or fix its error.")
+@reason("Wait, or fix its error. The last resort is `peerupgrade data skip-migration`.")
 def migration(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
     """A migration is not finished.
 

@@ -46,6 +46,7 @@ from peerupgrade.core.messages.requests import (
     SetHold,
     SetRepartition,
     SetRollout,
+    SkipMigration,
     TakeSlot,
     Write,
 )
@@ -54,7 +55,7 @@ from peerupgrade.reference_model.store.converting import audit, convert, resolve
 from peerupgrade.reference_model.store.decisions import claim, commit, hold, write_command
 from peerupgrade.reference_model.store.documents import fetch, purge, scan, write
 from peerupgrade.reference_model.store.fence import fence, read_member
-from peerupgrade.reference_model.store.hook_progress import save_hook
+from peerupgrade.reference_model.store.hook_progress import save_hook, skip_migration
 from peerupgrade.reference_model.store.lock import execute_lock
 from peerupgrade.reference_model.store.moving import import_documents, remove
 from peerupgrade.reference_model.store.regression import attach
@@ -123,6 +124,7 @@ _RULES: Mapping[type[ServerRequest], Callable[[Transaction, Any], Reply]] = {
     Claim: claim,
     Commit: commit,
     SaveHook: save_hook,
+    SkipMigration: skip_migration,
     Write: write,
     Fetch: fetch,
     Scan: scan,

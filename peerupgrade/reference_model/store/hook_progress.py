@@ -11,8 +11,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Reply, Unverified
-from peerupgrade.core.messages.requests import SaveHook
-from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.messages.requests import SaveHook, SkipMigration
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.reference_model.store.state import Transaction
 
@@ -52,4 +53,21 @@ def save_hook(tx: Transaction, request: SaveHook) -> Reply:
             return Conflict(tx.view)
         saved = replace(saved, started_at_ms=known.started_at_ms)
     state.steps[saved.key] = saved
+    return Done(tx.view)
+
+
+def skip_migration(tx: Transaction, request: SkipMigration) -> Reply:
+    """Mark a migration that has begun as finished, so that no master of any release repeats it.
+
+    Its checkpoint stays, so it forbids a downgrade just as it did before.
+    """
+    state, record = tx.state, tx.state.record
+    if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
+        return Unverified(tx.view)
+    known = state.steps.get(HookState(HookPhase.MIGRATION, request.version, request.name).key)
+    if known is None or known.finished:
+        return Refused(Rule.NO_MIGRATION, tx.view)
+    state.steps[known.key] = replace(known, finished=True, failure="")
+    kind = f"{HistoryKind.MIGRATION_SKIPPED} {request.version} {request.name}"
+    tx.add_history(kind, request.by, request.reason, record)
     return Done(tx.view)

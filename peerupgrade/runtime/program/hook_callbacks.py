@@ -179,7 +179,7 @@ class HookRecorder:
                 reason = f"this node lost mastership{f' to {master}' if master else ''}"
                 return RefusedError(what + reason, rule=Rule.FENCED, hint=_LET_IT_FAIL)
             case Refused(rule=Rule.HOOK_FINISHED as rule):
-                reason = "the hook has already succeeded"
+                reason = "the hook has already succeeded, or an operator has skipped it"
                 return RefusedError(what + reason, rule=rule, hint=_LET_IT_FAIL)
             case Refused(rule=rule):
                 reason = "the hook is no longer due, because the raise was withdrawn or paused"
