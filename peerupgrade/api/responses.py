@@ -42,7 +42,7 @@ from peerupgrade.core.planning.downgrade_plan import DowngradePlan
 from peerupgrade.core.planning.migrations import PlannedConversion
 from peerupgrade.core.planning.plan import Plan
 from peerupgrade.core.planning.risks import monitoring_warnings
-from peerupgrade.core.raising.blockers import has_settled, is_switch_pending
+from peerupgrade.core.raising.blockers import has_settled, is_migration_in_doubt, is_switch_pending
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
 
@@ -509,6 +509,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         last_rollout=_ended(record.rollout_end if record is not None else None),
         last_task=_ended(record.task_end if record is not None else None),
         switch_pending=snapshot is not None and is_switch_pending(snapshot, report.now_ms),
+        migration_in_doubt=snapshot is not None and is_migration_in_doubt(snapshot, report.now_ms),
         warnings=(*_mixed_releases(snapshot), *(_warnings(view) if view is not None else ())),
         blockers=_blockers(report.blockers),
     )

@@ -130,20 +130,26 @@ class FleetState(Struct, frozen=True):
 
 async def state_of(cluster: FleetCluster) -> ClusterState:
     """Ask a cluster of a fleet for its state, which is "unreachable" if it does not answer."""
+    state, _ = await read_cluster(cluster)
+    return state
+
+
+async def read_cluster(cluster: FleetCluster) -> tuple[ClusterState, Upgrade]:
+    """Return a cluster's state, and the report on its rollout from which that was derived."""
 
     async def read(client: Client) -> tuple[Cluster, Upgrade, list[str]]:
-        blockers = (await client.why()).blockers or ()
-        waits = [blocker.evidence for blocker in blockers if not blocker.in_progress]
-        return await client.cluster(), await client.upgrade(), waits
+        upgrade = await client.upgrade()
+        waits = [blocker.evidence for blocker in upgrade.blockers if not blocker.in_progress]
+        return await client.cluster(), upgrade, waits
 
     try:
         known, upgrade, waits = await cluster.ask(read)
     except (UnavailableError, NotFoundError) as error:
-        return ClusterState(cluster.name, "unreachable", note=str(error))
+        return ClusterState(cluster.name, "unreachable", note=str(error)), Upgrade(live=False)
     state, note = "ready", ""
     rollout = upgrade.rollout
-    if known.live is False:
-        state, note = "unreachable", known.note
+    if known.live is False or upgrade.live is False:
+        state, note = "unreachable", known.note or upgrade.note
     elif rollout is not None and rollout.pause is not None:
         state, note = "paused", rollout.pause.reason
     elif rollout is not None:
@@ -153,7 +159,7 @@ async def state_of(cluster: FleetCluster) -> ClusterState:
     elif known.upgrade is not None or not known.settled:
         state, note = "upgrading", "all nodes have the version; the upgrade is being completed"
     ended_ms = known.last_upgrade.ended_at_ms if known.last_upgrade is not None else None
-    return ClusterState(
+    summary = ClusterState(
         cluster.name,
         state,
         known.acting,
@@ -162,3 +168,4 @@ async def state_of(cluster: FleetCluster) -> ClusterState:
         ended_ms,
         known.now_ms,
     )
+    return summary, upgrade

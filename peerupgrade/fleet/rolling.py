@@ -15,9 +15,11 @@ from typing import Any, TypeAlias
 from msgspec import Struct, field
 
 from peerupgrade.api.client import Client
+from peerupgrade.api.rollout_goal import Goal, Verdict, goal_of, judge_migrations
+from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import RefusedError
-from peerupgrade.fleet.clusters import ClusterState, Fleet, FleetCluster, state_of
+from peerupgrade.fleet.clusters import ClusterState, Fleet, FleetCluster, read_cluster
 
 Report: TypeAlias = Callable[[str, str], None]  # gets the name of a cluster, and what is new there
 
@@ -51,10 +53,12 @@ async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
     for cluster in fleet.clusters:
         if before is not None and await _needs_version(cluster, order.version):
             await _soak(before, fleet.soak_s, report)
-        rollout_id = await _begin(cluster, order)
-        if rollout_id:
+        goal = await _begin(cluster, order)
+        if goal is None:
+            await _until_switched(cluster, report)
+        else:
             report(cluster.name, f"is upgraded to {order.version}")
-            await _until_complete(cluster, rollout_id, report)
+            await _until_complete(cluster, goal, report)
         report(cluster.name, f"has {order.version}")
         before = cluster
 
@@ -69,47 +73,61 @@ async def _needs_version(cluster: FleetCluster, version: str) -> bool:
     return bool(plan.order)
 
 
-async def _begin(cluster: FleetCluster, order: Order) -> str:
+async def _begin(cluster: FleetCluster, order: Order) -> Goal | None:
     """Start upgrading a cluster, unless it is already being upgraded to the same version.
 
-    Return the id of the rollout, or "" if all nodes already have the version.
+    Return the rollout to follow, or None if all nodes already have the version.
     """
 
-    async def begin(client: Client) -> str:
+    async def begin(client: Client) -> Goal:
         upgrade = await client.upgrade()
-        if upgrade.rollout is None or upgrade.rollout.version != order.version:
+        running = upgrade.rollout if upgrade.live is not False else None
+        if running is None or running.version != order.version:
             upgrade = await client.start_upgrade(
                 version=order.version,
                 by=order.by,
                 reason=order.reason,
                 strategy={**order.strategy, **cluster.strategy},
             )
-        rollout = upgrade.rollout or upgrade.last_rollout  # a short one may have ended
-        return rollout.id if rollout is not None else ""
+        return goal_of(upgrade)
 
     try:
         return await cluster.ask(begin)
     except RefusedError as error:
         if error.rule == Rule.NOTHING_TO_DO:
-            return ""
+            return None
         raise RefusedError(
             f"{cluster.name}: {error.message}", rule=error.rule, hint=error.hint
         ) from error
 
 
-async def _until_complete(cluster: FleetCluster, rollout_id: str, report: Report) -> None:
-    """Wait until a cluster's upgrade has ended, and fail unless it was successful.
+async def _until_complete(cluster: FleetCluster, goal: Goal, report: Report) -> None:
+    """Wait until a cluster's upgrade has ended, and fail unless the rollout of `goal` is done."""
+    watch = _Watch(report)
+    while True:
+        state = await watch.poll(cluster)
+        goal = goal.identified(watch.upgrade)
+        if state.state == "ready":
+            break
+        await asyncio.sleep(_POLL_S)
+    ended = watch.upgrade.last_rollout
+    if ended is None or (ended.id, ended.outcome) != (goal.rollout_id, "done"):
+        raise _needs_operator(state, f"its rollout is not done, and it acts at {state.acting}")
+    if ended.all_left_out:
+        raise _needs_operator(state, "every node was left out")
 
-    `rollout_id` identifies the upgrade that must have succeeded.
+
+async def _until_switched(cluster: FleetCluster, report: Report) -> None:
+    """Wait until a cluster that had the release already acts at it, with no migration in doubt.
+
+    An earlier run may have stopped at this cluster, because one of its hooks fails.
     """
     watch = _Watch(report)
-    state = await watch.poll(cluster)
-    while state.state != "ready":
+    while True:
+        await watch.poll(cluster)
+        if not watch.upgrade.switch_pending and judge_migrations(watch.upgrade) == Verdict():
+            return
         await asyncio.sleep(_POLL_S)
-        state = await watch.poll(cluster)
-    ended = (await cluster.ask(lambda client: client.upgrade())).last_rollout
-    if ended is None or (ended.id, ended.outcome) != (rollout_id, "done"):
-        raise _needs_operator(state, f"its rollout is not done, and it acts at {state.acting}")
 
 
 async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
@@ -134,14 +152,17 @@ class _Watch:
     def __init__(self, report: Report) -> None:
         self._report, self._reported = report, ""
         self._blocked_since_s: float | None = None
+        self.upgrade = Upgrade(live=False)  # the report of the last poll
 
     async def poll(self, cluster: FleetCluster) -> ClusterState:
         """Ask a cluster for its state, report why it is waiting or busy, and return that state.
 
         Raises:
-            RefusedError: The cluster is paused, or has been blocked for too long.
+            RefusedError: The cluster is paused or has been blocked for too long, or a migration
+                fails.
         """
-        state, now_s = await state_of(cluster), asyncio.get_running_loop().time()
+        state, self.upgrade = await read_cluster(cluster)
+        now_s = asyncio.get_running_loop().time()
         if state.note:
             self.report_once(cluster.name, state.note)
         if state.state != "blocked":
@@ -149,7 +170,9 @@ class _Watch:
         elif self._blocked_since_s is None:
             self._blocked_since_s = now_s
         is_stuck = self._blocked_since_s is not None and now_s > self._blocked_since_s + _PATIENCE_S
-        if state.state == "paused" or is_stuck:
+        # Patience would never end for a migration, because each attempt looks like progress.
+        migrated = judge_migrations(self.upgrade) if state.state == "blocked" else None
+        if state.state == "paused" or is_stuck or (migrated and migrated.failure):
             raise _needs_operator(state, state.note)
         return state
 

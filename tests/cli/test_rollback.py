@@ -7,6 +7,7 @@ from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.record import CompletedUpgrade, Downgrade
+from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.downgrade import StartDowngrade
@@ -83,3 +84,10 @@ def test_the_masters_refusal_is_shown(run, node):
 def test_an_upgrade_to_an_older_version_names_it(run, node):
     _, _, err = run("rollback", "1.0", "--json")
     assert "--yes" in err
+
+
+def test_it_does_not_take_the_success_of_another_rollout_for_its_own(run, node):
+    own = Rollout("4.13", V("1.0"), "ann", "", 3, downgrade=True)
+    node.reply = Done(View(replace(AT_NEWEST_LEVEL, rollout=own), "server1"))
+    node.knows(record=replace(AT_NEWEST_LEVEL, rollout_end=EndedRollout("4.20", V("2.0"), 4, 5)))
+    assert run("rollback", "1.0", "--yes", "--wait")[0] == ExitCode.NOT_SETTLED

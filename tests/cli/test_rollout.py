@@ -6,9 +6,13 @@ import re
 import pytest
 from cyclopts import Token
 
+from peerupgrade.api.discovery import find
+from peerupgrade.api.responses import upgrade_response
+from peerupgrade.api.rollout_goal import Goal, judge
 from peerupgrade.cli.change import upgrade
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.holds import Freeze, Hold
+from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, Slot
 from peerupgrade.core.model.rollout import (
     EndedRollout,
@@ -31,7 +35,7 @@ from peerupgrade.core.rollout.commands import (
     StartRollout,
 )
 from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
-from tests.api.fake_node import MEMBERS, NOW_MS, RECORD
+from tests.api.fake_node import AT_2, MEMBERS, NOW_MS, RECORD
 from tests.core.builders import are_down
 from tests.support.values import replace
 
@@ -466,3 +470,67 @@ def test_old_data_does_not_end_a_wait(node, run, monkeypatch):
     node.the_report = replace(node.the_report, live=False)
     monkeypatch.setattr("peerupgrade.cli.change.upgrade.next_poll", the_store_answers)
     assert run("upgrade", "status", "--wait")[0] == ExitCode.NOT_SETTLED
+
+
+@pytest.mark.parametrize("words", ["upgrade start 2.0", "upgrade resume", "upgrade status"])
+def test_old_data_does_not_choose_the_rollout_to_wait_for(node, run, monkeypatch, words):
+    earlier = EndedRollout("4.11", V("1.0"), 1, 2)
+
+    async def the_store_answers():
+        knows(node, replace(ROLLOUT, pause=Hold("n2", "no room", NOW_MS)), rollout_end=earlier)
+        node.the_report = replace(node.the_report, live=True)
+
+    knows(node, None, rollout_end=earlier)
+    node.store_is_away()
+    monkeypatch.setattr(upgrade, "next_poll", the_store_answers)
+    code, _, err = run(*words.split(), "--wait")
+    assert (code, "the rollout is paused" in err) == (ExitCode.NOT_SETTLED, True)
+
+
+MIGRATES = HookState("migration", V("2.0"), "fill", started_at_ms=NOW_MS - 60_000)
+FAILS = replace(MIGRATES, failure="no such column")
+
+
+def migrates(node, hook, pause=None):
+    """The rollout to 2.0 is done, and its migration is due."""
+    done = EndedRollout("4.12", V("2.0"), 1, 2)
+    node.knows(
+        record=replace(AT_2, data=V("1.0"), rollout_end=done, pause=pause),
+        members={"n1": replace(MEMBERS["n1"], steps={"migration": (V("2.0"),)})},
+        steps={hook.key: hook} if hook else {},
+    )
+    blockers = tuple(find_blockers(node.the_report.snapshot, NOW_MS))
+    node.the_report = replace(node.the_report, blockers=blockers)
+
+
+@pytest.mark.parametrize(
+    ("hook", "is_paused", "succeeds"),
+    [
+        (None, False, None),
+        (replace(MIGRATES, started_at_ms=NOW_MS), False, None),
+        (MIGRATES, False, True),
+        (FAILS, False, False),
+        (replace(MIGRATES, has_failed=True), False, None),
+        (replace(MIGRATES, has_failed=True, finished=True), False, True),
+        (None, True, True),
+        (FAILS, True, False),
+    ],
+)
+def test_wait_does_not_succeed_while_a_migration_is_in_doubt(node, hook, is_paused, succeeds):
+    migrates(node, hook, Hold("ann", "peak hour", NOW_MS) if is_paused else None)
+    response = upgrade_response(node.the_report, None)
+    verdict = judge(Goal("4.12"), response)
+    assert (verdict and not verdict.failure) is succeeds
+    if verdict is not None:  # an older node lacks the field
+        assert judge(Goal("4.12"), replace(response, migration_in_doubt=None)) == verdict
+
+
+def test_repeating_a_command_does_not_hide_a_failed_migration(node, run, tmp_path, monkeypatch):
+    migrates(node, FAILS)
+    refuse_commands(node, Rule.NOTHING_TO_DO)
+    assert run("upgrade", "start", "2.0", "--wait")[0] == ExitCode.NOT_SETTLED
+    (running,), file = find(), tmp_path / "fleet.toml"
+    file.write_text(f'[[clusters]]\nname = "east"\nservers = ["{running.url}"]')
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", running.token)
+    code, _, err = run("fleet", "start", "2.0", "--file", str(file))
+    assert (code, "no such column" in err) == (ExitCode.REFUSED, True)

@@ -57,6 +57,7 @@ async def test_a_step_is_saved_and_succeeds_once(stage):
     assert (step(stage).done, step(stage).failure) == (2, "no room")
     await told(stage, save(stage, number=3, done=3, finished=True), Done)
     assert (step(stage).finished, step(stage).started_at_ms) == (1, began)
+    assert (step(stage).failure, step(stage).has_failed) == ("", True)
     await told(stage, save(stage, number=4), Refused, "step_finished")
     await told(stage, save(stage, name="other", version=V11, number=7), Done)
     assert len(stage.state.steps) == 2

@@ -9,7 +9,7 @@ import pytest
 
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import upgrade_response
-from peerupgrade.cli.change.rollout_goal import Goal, judge
+from peerupgrade.api.rollout_goal import Goal, judge
 from peerupgrade.core.explain.notifications import USUAL_EVENTS, new_changes
 from peerupgrade.core.explain.why import find_blockers, without_false_alarms
 from peerupgrade.core.messages.requests import SetFreezes, SetHold

@@ -229,6 +229,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         downgrades: The number of completed downgrades.
         partitions: The number of parts into which the shared data is split.
         repartition: The change of that number, while one is in progress.
+        rollout_id: The id of the rollout that runs, or that a requested downgrade will begin.
     """
 
     generation: str = ""
@@ -254,6 +255,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     downgrades: int = 0
     partitions: int = 1
     repartition: Repartition | None = None
+    rollout_id: str | None = None
 
 
 class Health(Response, frozen=True, kw_only=True):

@@ -108,6 +108,17 @@ class EndedRollout(Response, frozen=True, kw_only=True):
     duration_s: float | None = None
 
 
+class AcceptedRollout(Response, frozen=True, kw_only=True):
+    """The rollout that a command has started or changed, as the store has accepted it.
+
+    Attributes:
+        rollback: Whether it was then returning the nodes to their previous version.
+    """
+
+    id: str = ""
+    rollback: bool = False
+
+
 class Upgrade(Freshness, frozen=True, kw_only=True):
     """The rollout in progress, if any, and the most recently ended upgrade and task.
 
@@ -116,6 +127,10 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     Attributes:
         switch_pending: Whether the acting version is about to rise, or a node has not confirmed it
             yet.
+        migration_in_doubt: Whether a migration has failed and not succeeded since, or has not run
+            for 10 seconds yet. Records that cannot be converted count as such a failure.
+        accepted: Only in the response to a command, the rollout to follow. The other fields may
+            show an earlier or a later one.
     """
 
     acting: str | None = None
@@ -123,6 +138,8 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     last_rollout: EndedRollout | None = None
     last_task: EndedRollout | None = None
     switch_pending: bool = False
+    migration_in_doubt: bool | None = None
+    accepted: AcceptedRollout | None = None
     warnings: tuple[str, ...] = ()
     blockers: tuple[Blocker, ...] = ()
 

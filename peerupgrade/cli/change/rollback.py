@@ -9,6 +9,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
+from peerupgrade.api.rollout_goal import Goal
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.change import downgrade
@@ -90,8 +91,8 @@ async def rollback(
     if not (is_decided or await downgrade.is_lowered(client, requested.downgrades, settled=False)):
         await downgrade.print_refusal(client)
         return ExitCode.NOT_SETTLED
-    upgrade = await client.upgrade()
-    return await control.finish(client, upgrade, f"the rollback to {version} started")
+    upgrade, goal = await client.upgrade(), Goal(requested.rollout_id)
+    return await control.finish(client, upgrade, f"the rollback to {version} started", goal)
 
 
 async def _previous_version(client: Client) -> str:

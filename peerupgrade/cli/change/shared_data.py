@@ -171,7 +171,9 @@ async def repartition(
             print_message(text)
             shown = text
         await next_poll()
-        record = await client.cluster()
+        latest = await client.cluster()
+        if latest.live is not False:  # the last known state may be from before the command
+            record = latest
     if wait:
         message = f"the shared data has {partitions} partitions"
     else:

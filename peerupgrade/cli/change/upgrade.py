@@ -13,10 +13,10 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
+from peerupgrade.api.rollout_goal import Goal, goal_of, is_doing_it, judge
 from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
-from peerupgrade.cli.change.rollout_goal import Goal, goal_of, is_doing_it, judge
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
 from peerupgrade.cli.options.duration import DURATION
@@ -155,7 +155,7 @@ class Control(Target):
         """Print a command's result or, with `--wait`, follow the rollout; return the exit code.
 
         `message` is the result to print, and `upgrade` is the node's response to the command.
-        `goal` says which rollout to follow; by default, that is the running one, or else the last.
+        `goal` says which rollout to follow; by default, that is the one that the response names.
         """
         if self.waits:
             print_message(message)
@@ -238,8 +238,9 @@ async def start(
 
     With --wait the exit code is 0 once the nodes have the version, and have switched to it unless
     `peerupgrade hold`, `peerupgrade freeze` or a skipped node prevents that. It is 5 if the rollout
-    pauses, is aborted or rolled back, leaves out every node, or outlasts --timeout. If the same
-    rollout is running or done, the command waits for that rollout instead of starting another.
+    pauses, is aborted or rolled back, leaves out every node, or outlasts --timeout, and if a
+    migration fails. If the same rollout is running or done, the command waits for that rollout
+    instead of starting another.
 
     Examples:
         peerupgrade upgrade plan 2.0
@@ -336,7 +337,7 @@ async def status(*, wait: _Wait = False, timeout: _Timeout = None, target: Targe
 
     With --wait the command follows the rollout or task that is running or has ended last. The exit
     code is 0 if that succeeds, and 5 if it pauses, is aborted or rolled back, leaves out every
-    node, or outlasts --timeout.
+    node, or outlasts --timeout, and if a migration of the upgrade fails.
 
     Examples:
         peerupgrade upgrade status
@@ -483,6 +484,7 @@ async def _wait_for(
     `upgrade` is a node's latest report on the rollout. `goal` says which rollout to follow, and
     whether a rollback counts as success.
     """
+    goal = goal.identified(upgrade)
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
     try:
         async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
@@ -501,13 +503,13 @@ async def _wait_for(
                     outage.report(error)
                     continue
                 outage.end()
-                client = latest
+                client, goal = latest, goal.identified(upgrade)
     except TimeoutError:
         target.printed_json(client)
         print_message("the time of --timeout is over, and the rollout goes on")
         print_message("to wait again: peerupgrade upgrade status --wait")
         return ExitCode.NOT_SETTLED
-    if not verdict.failure:
+    if goal.rollout_id and not verdict.failure:
         print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
     await _show(target, client, upgrade)
     if verdict.failure and not target.as_json:
@@ -530,6 +532,8 @@ async def _goal_of_repeated(
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
         return None
     upgrade = await client.upgrade()
+    if upgrade.live is False:  # the refusal may concern a rollout that this report lacks
+        raise UnavailableError(upgrade.note, hint="repeat the command")
     running, last = upgrade.rollout, upgrade.last_rollout
     if running is not None:
         is_same = running.prepare_only == prepare_only and is_doing_it(running, version, left_out)

@@ -6,9 +6,11 @@ Names that are released or stored call them steps.
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import Annotated
 
 from msgspec import Struct
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.versions import Version
 
 
@@ -46,6 +48,7 @@ class HookState(Struct, frozen=True):
         finished: Whether the hook has succeeded or was skipped, after which it never runs again.
         failure: Why its last run failed.
         number: The sequence number of the latest save. Older saves that arrive late are refused.
+        has_failed: Whether any run has failed. Unlike `failure`, it stays during the next run.
     """
 
     phase: str
@@ -59,6 +62,7 @@ class HookState(Struct, frozen=True):
     finished: bool = False
     failure: str = ""
     number: int = 0
+    has_failed: Annotated[bool, levels.ANY] = False
 
     @property
     def key(self) -> str:

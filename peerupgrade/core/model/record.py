@@ -213,6 +213,12 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return f"{self.epoch}.{self.revision + 1}"
 
     @property
+    def rollout_id(self) -> str | None:
+        """The id of the rollout that runs, or that a requested downgrade will begin."""
+        rollout = self.rollout or (self.downgrade.rollout if self.downgrade is not None else None)
+        return rollout.id if rollout is not None else None
+
+    @property
     def acting_order(self) -> tuple[int, str]:
         """A key that grows with every change of the acting version, even with a downgrade.
 

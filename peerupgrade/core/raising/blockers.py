@@ -19,10 +19,12 @@ from peerupgrade.core.data.progress import (
     conversion_progress,
     due_hooks,
     format_version,
+    has_both_kinds,
     hook_progress,
     members_with_hooks,
 )
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
     Member,
     MembershipState,
@@ -48,6 +50,7 @@ from peerupgrade.core.reasons import member_reasons as members
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held
 
+_FAILS_WITHIN_MS = 10_000  # a migration that is simply broken has failed by then
 _RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed switch was given up
 
 
@@ -167,6 +170,24 @@ def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
         return False
     is_due = has_raise_ahead(snapshot) and not any(raise_holds(record, now_ms))
     return is_due or not record.is_settled
+
+
+def is_migration_in_doubt(snapshot: Snapshot, now_ms: int) -> bool:
+    """True if a due migration has failed and not succeeded since, or it is too early to tell.
+
+    A migration may take days, so one that has run for a while without an error is not in doubt.
+    Documents that could not be converted count as a failure.
+    """
+    record = snapshot.record
+    if record is None or record.job is None or record.job.phase is not HookPhase.MIGRATION:
+        return False
+    begun = [hook.state for hook in hook_progress(snapshot, now_ms)]
+    has_failed = any(hook.has_failed or hook.failure for hook in begun if not hook.finished)
+    if has_failed or any(view.parked for view in snapshot.collections.values()):
+        return True
+    if record.is_job_paused or not due_hooks(snapshot):
+        return False
+    return now_ms < min((hook.started_at_ms for hook in begun), default=now_ms) + _FAILS_WITHIN_MS
 
 
 def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
@@ -413,6 +434,8 @@ def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
         data.hooks_not_begun(record.job.phase, version, record, able)
         for version in sorted(wanted - {hook.state.version for hook in begun})
     ]
+    if has_both_kinds(snapshot, record.job):
+        blockers = data.hooks_of_both_kinds(blockers, record.job.phase)
     return data.hooks_paused(blockers, record) if record.is_job_paused else blockers
 
 

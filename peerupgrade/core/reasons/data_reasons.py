@@ -17,6 +17,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 from peerupgrade.wording.sentences import counted
 
+ONE_KIND_OF_HOOKS = "move the work of the hooks into the command, or the other way round"
 _PARKED_SHOWN_MAX = 20
 _BAR_CHARS = 20
 
@@ -277,12 +278,21 @@ def _runners_text(able: Collection[str], version: Version) -> str:
     )
 
 
+def hooks_of_both_kinds(hooks: Iterable[Blocker], phase: HookPhase) -> list[Blocker]:
+    """Return the blockers of hooks, reworded to say that no master can run them all."""
+    mixed = f"; agents have a {phase.command} and programs have hooks, but no master can run both"
+    return _stopped(hooks, mixed, ONE_KIND_OF_HOOKS)
+
+
 def hooks_paused(hooks: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:
     """Return the blockers of migrations, reworded to say that an operator has paused them."""
     assert record.pause is not None
     paused = f"; paused by {record.pause.by}: {record.pause.reason}"
-    action = "peerupgrade data resume"
+    return _stopped(hooks, paused, "peerupgrade data resume")
+
+
+def _stopped(hooks: Iterable[Blocker], why: str, action: str) -> list[Blocker]:
     return [
-        replace(hook, evidence=hook.evidence + paused, action=action, is_passing=False)
+        replace(hook, evidence=hook.evidence + why, action=action, is_passing=False)
         for hook in hooks
     ]

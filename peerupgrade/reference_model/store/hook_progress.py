@@ -41,6 +41,7 @@ def save_hook(tx: Transaction, request: SaveHook) -> Reply:
         finished=request.finished,
         failure=request.failure,
         number=request.number,
+        has_failed=bool(request.failure),
     )
     known = state.steps.get(saved.key)
     due = record.job is not None and record.job.covers(request.phase, request.version)
@@ -51,7 +52,8 @@ def save_hook(tx: Transaction, request: SaveHook) -> Reply:
             return Refused(Rule.HOOK_FINISHED, tx.view)
         if request.number <= known.number:  # it arrives late; mutant: step late
             return Conflict(tx.view)
-        saved = replace(saved, started_at_ms=known.started_at_ms)
+        has_failed = saved.has_failed or known.has_failed
+        saved = replace(saved, started_at_ms=known.started_at_ms, has_failed=has_failed)
     state.steps[saved.key] = saved
     return Done(tx.view)
 

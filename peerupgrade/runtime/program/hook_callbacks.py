@@ -43,6 +43,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.reasons.data_reasons import ONE_KIND_OF_HOOKS
 from peerupgrade.data.types import TYPES_LEVEL, decode_json, encode_json
 from peerupgrade.errors import (
     ConfigError,
@@ -244,6 +245,7 @@ class Hooks:
         self._parse = parse
         self._hooks: dict[HookPhase, list[_Hook]] = {phase: [] for phase in HookPhase}
         self._commands: dict[HookPhase, HookOfCommand] = {}
+        self._tried: set[str] = set()  # the keys of the hooks that this process has started
 
     def register(
         self, phase: HookPhase, version: str, name: str, *, last: bool = False
@@ -314,7 +316,7 @@ class Hooks:
             raise ConfigError(
                 f"agents have a {job.phase.command}, and programs have hooks for {job.upto}, but"
                 " one master must run them all",
-                hint="move the work of the hooks into the command, or the other way round",
+                hint=ONE_KIND_OF_HOOKS,
             )
         if job.phase in self._commands and record is not None:
             name = command_hook_name(job.phase, record.downgrades)
@@ -327,7 +329,20 @@ class Hooks:
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
             state = _resumed(HookState(job.phase, hook.version, hook.name), saved, record)
             if not state.finished:
-                await _run(hook, HookRecorder(store, effect, state, keeps_types=keeps_types))
+                await self._run(hook, HookRecorder(store, effect, state, keeps_types=keeps_types))
+
+    async def _run(self, hook: _Hook, progress: HookRecorder) -> None:
+        # This shows operators that the hook has started. The error of another process is cleared,
+        # because this one may have the release that fixes it.
+        if not progress.state.number or progress.state.key not in self._tried:
+            await progress.save(failure="")
+            self._tried.add(progress.state.key)
+        try:
+            await hook.run(progress)
+        except Exception as error:
+            await progress.save_failure(error)
+            raise
+        await progress.save(finished=True, failure="")
 
 
 def _resumed(
@@ -348,14 +363,3 @@ async def _run_function(hook: HookFunction, progress: HookRecorder) -> None:
 
 async def _run_command(hook: HookOfCommand, previous: str, progress: HookRecorder) -> None:
     await hook(progress, previous)
-
-
-async def _run(hook: _Hook, progress: HookRecorder) -> None:
-    if not progress.state.number:
-        await progress.save()  # shows operators that it has started
-    try:
-        await hook.run(progress)
-    except Exception as error:
-        await progress.save_failure(error)
-        raise
-    await progress.save(finished=True, failure="")

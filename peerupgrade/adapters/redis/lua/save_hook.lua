@@ -45,5 +45,6 @@ redis.call('HSET', STEPS, key, cjson.encode({
   finished = request.finished == '1' and '1' or '0',
   failure = request.failure,
   number = request.number,
+  has_failed = (request.failure ~= '' or known.has_failed == '1') and '1' or '0',
 }))
 return reply('done')

@@ -3,7 +3,11 @@
 Theory of operation: pipelines take exit code 0 as permission for their next stage. So a command
 remembers which rollout it has started or joined, and whether that should upgrade the nodes or roll
 them back. The command succeeds only if the rollout ends in that way, whatever other operators do
-meanwhile, and only once every node has confirmed the resulting acting version.
+meanwhile, and only once every node has confirmed the resulting acting version. It does not wait
+for the end of a long migration, but never succeeds while one is in doubt.
+
+A node whose store does not answer reports its last known state, which may be older than the
+command. Such a report neither chooses the rollout nor decides its outcome.
 """
 
 from __future__ import annotations
@@ -11,11 +15,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
-from peerupgrade.core.reasons import member_reasons
+from peerupgrade.core.reasons import data_reasons, member_reasons
 
 # A switch may be slow without being wrong; its command has a time limit of its own.
 _ONLY_SLOW = (member_reasons.not_confirmed.code, member_reasons.still_running.code)
+_OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
 _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
 
 
@@ -26,12 +32,19 @@ class Goal:
     A rollout is an upgrade that the cluster runs by itself, node by node.
 
     Attributes:
-        rollout_id: The id of the rollout, or "" if the cluster has never had one.
+        rollout_id: The id of the rollout, or "" if the cluster has never had one. None stands
+            for the rollout that the next current report shows; see `identified`.
         rolls_back: Whether the nodes should get their previous version back.
     """
 
-    rollout_id: str
+    rollout_id: str | None
     rolls_back: bool = False
+
+    def identified(self, upgrade: Upgrade) -> Goal:
+        """Return this goal, with the rollout of the report if it has none yet."""
+        if self.rollout_id is not None:
+            return self
+        return Goal(goal_of(upgrade).rollout_id, self.rolls_back)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,11 +55,16 @@ class Verdict:
 
 
 def goal_of(upgrade: Upgrade) -> Goal:
-    """Return the rollout that `--wait` should follow: the running one, or else the last.
+    """Return the rollout that `--wait` should follow after this response.
 
-    If the running rollout is rolling back, the goal is the end of that rollback. Otherwise a
-    rollback counts as a failure.
+    That is the rollout of the command. For a mere question, and from older nodes, it is the running
+    one, or else the last. If the rollout is rolling back, the goal is the end of that rollback.
+    Otherwise a rollback counts as a failure.
     """
+    if upgrade.accepted is not None:
+        return Goal(upgrade.accepted.id, upgrade.accepted.rollback)
+    if upgrade.live is False:
+        return Goal(None)
     if upgrade.rollout is not None:
         return Goal(upgrade.rollout.id, upgrade.rollout.rollback)
     last = max(_ended(upgrade), key=lambda ended: ended.ended_at_ms or 0, default=None)
@@ -72,9 +90,35 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
             return Verdict("another rollout has followed, so the end of this one is not known")
         return Verdict("there has been no rollout")
     failure = _why_missed(goal, ended)
-    if failure or ended.task or not upgrade.switch_pending:
+    if failure or ended.task:
         return Verdict(failure)
-    return _why_unconfirmed(upgrade)
+    migrated = judge_migrations(upgrade) if ended.outcome == "done" else Verdict()
+    if upgrade.switch_pending and not (migrated and migrated.failure):
+        return _why_unconfirmed(upgrade)
+    return migrated
+
+
+def judge_migrations(upgrade: Upgrade) -> Verdict | None:
+    """Return whether the due migrations let a pipeline go on; None if it is too early to tell."""
+    if upgrade.live is False:
+        return None
+    blockers = [blocker for blocker in upgrade.blockers if blocker.code in _OF_MIGRATIONS]
+    in_doubt = upgrade.migration_in_doubt
+    if in_doubt is None:  # older nodes tell a failure from a pause only in these words
+        in_doubt = any(" failed: " in blocker.evidence for blocker in blockers)
+    if not in_doubt:
+        return Verdict()
+    if any(_needs_operator(blocker, upgrade) for blocker in blockers):
+        return Verdict("the nodes have the release, but the migration of the data fails")
+    return None
+
+
+def _needs_operator(blocker: Blocker, upgrade: Upgrade) -> bool:
+    """True if a problem has lasted for a while, even after the rollout that may have fixed it."""
+    if not blocker.urgent or not blocker.since_ms:
+        return False
+    ended_ms = upgrade.last_rollout.ended_at_ms if upgrade.last_rollout is not None else None
+    return max(blocker.since_ms, ended_ms or 0) + _RECOVERS_WITHIN_MS <= (upgrade.now_ms or 0)
 
 
 def _ended(upgrade: Upgrade) -> list[EndedRollout]:
@@ -94,10 +138,8 @@ def _why_unconfirmed(upgrade: Upgrade) -> Verdict | None:
     That is assumed only if a problem needs an operator, and has already lasted for a while.
     Otherwise return None, so that `--wait` keeps waiting.
     """
-    before_ms = (upgrade.now_ms or 0) - _RECOVERS_WITHIN_MS
     for blocker in upgrade.blockers:
-        has_lasted = blocker.since_ms is not None and 0 < blocker.since_ms <= before_ms
-        if blocker.urgent and has_lasted and blocker.code not in _ONLY_SLOW:
+        if _needs_operator(blocker, upgrade) and blocker.code not in _ONLY_SLOW:
             return Verdict("the nodes have the release, but have not all switched to it")
     return None
 
