@@ -100,6 +100,7 @@ def test_shared_data_that_is_finished_has_no_bar(run, node):
 def test_steps_are_shown_with_a_bar_their_end_and_why_they_failed(run, node):
     record = replace(RECORD, floor=V2)
     half = HookState(HookPhase.BEFORE, V2, "fill", done=5, total=10, started_at_ms=NOW_MS - 30_000)
+    half = replace(half, saved_at_ms=NOW_MS)
     snapshot = replace(node.the_report.snapshot, record=record, steps={half.key: half})
     node.the_report = replace(node.the_report, snapshot=snapshot)
     bar = "2.0 fill: [##########..........] 50%"

@@ -10,6 +10,8 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
+from peerupgrade.core.planning.plan import make_plan
+from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.raising.downgrade import obstacles
@@ -291,3 +293,8 @@ def test_the_run_of_a_command_before_a_downgrade_does_not_count():
     again = settled(downgrades=1, announced_steps=(("migration", V("2.0")),))
     earlier = HookState("migration", V("2.0"), "migration_command #1", finished=True)
     assert due_hooks(at(again, earlier, steps={})) == {V("2.0")}
+
+
+def test_a_failed_hook_does_not_block_the_plan_of_its_fix():
+    view = at(raising(), state(failure="no room"))
+    assert make_plan(view, PlanRequest(V("2.1"), current_blockers=all_blockers(view, 0))).ok

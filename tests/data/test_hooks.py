@@ -198,3 +198,22 @@ async def test_invalid_checkpoints_and_names_are_refused(cluster):
     node.before("3.0", name="x")(bad)
     with pytest.raises(ConfigError, match="has two hooks with the name 'x'"):
         node.before("3.0", name="x")(bad)
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_kept"), [("before", True), ("before", False), ("migration", True)]
+)
+async def test_the_next_release_fixes_a_failed_hook(cluster, kind, is_kept):
+    broken, fixed = Table(), Table()
+    broken.error = OSError("no room")
+    await cluster.start("a", "1.0")
+    await upgrade(cluster, "a", getattr(broken, kind))
+
+    async def has_failed():
+        return any("no room" in one.evidence for one in (await cluster.blockers()).values())
+
+    await cluster.until(has_failed)
+    await cluster.stop("a")
+    await cluster.start("a", "2.1", getattr(fixed, kind) if is_kept else None)
+    await cluster.data_is("2.1")
+    assert len(fixed.filled) == (6 if is_kept else 0)

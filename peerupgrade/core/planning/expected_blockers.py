@@ -175,6 +175,8 @@ def _is_resolved_by_plan(snapshot: Snapshot, version: Version, blocker: Blocker)
     """True if an upgrade to `version` would remove this present blocker of the cluster."""
     if blocker.code is older_version.code:
         return True  # the member is upgraded
+    if blocker.code is data_reasons.before_step.code and is_formed(snapshot):
+        return version != snapshot.record.floor  # another release supersedes that raise
     member = snapshot.members.get(blocker.subject)
     # The member is on standby until the cluster has that version.
     return blocker.code is too_new.code and member is not None and member.lowest <= version
