@@ -22,6 +22,7 @@ from peerupgrade.wire.keyring import Key
 
 # These read only files of peerupgrade itself, of its packages, or of the system.
 OWN_FILES = {
+    "adapters/listening.py": "the kernel's table of sockets",
     "adapters/disk.py": "the persisted state",
     "adapters/embedded/server.py": "the log of the server",
     "adapters/embedded/shared.py": "the URL that the keeper has written",

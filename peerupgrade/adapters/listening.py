@@ -10,6 +10,8 @@ each release has sockets of its own, and until `take_over` nothing leads to the 
 
 Clients that have connected before the takeover still wait in the older sockets, and the older
 program accepts them.
+
+The filter knows the sockets only by their position, so no third socket may listen at the address.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import errno
+import os
 import select
 import socket
 import stat
@@ -24,6 +27,7 @@ import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -37,6 +41,7 @@ _BACKLOG = 4096
 _EVERYONE = 0o666  # file mode that lets everyone connect; the directory can restrict that
 _HANDSHAKE_S = 1.0  # a connection that has begun reaches its socket within this time
 _POLL_S = 0.02
+_LISTENING = "0A"  # TCP_LISTEN, as /proc/net/tcp shows it
 # `[::]` also covers IPv4, and many containers have no `::1`.
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "127.0.0.1"}  # noqa: S104 - nothing is bound here
 
@@ -192,6 +197,13 @@ class ListeningSockets:
         await asyncio.sleep(_HANDSHAKE_S)
         await _are_accepted(list(self._sockets.values()), timeout_s)
 
+    def retire(self) -> None:
+        """Stop listening and close the sockets, even if a leftover process still has copies."""
+        for listener in self._sockets.values():
+            with suppress(OSError):  # the program may have shut it down
+                listener.shutdown(socket.SHUT_RD)
+        self.close()
+
     def close(self) -> None:
         """Close this process's copies of the sockets. The program may still have its own."""
         for name, listener in self._sockets.items():
@@ -222,6 +234,12 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
             f"{host!r} is not an IP address", hint="give 127.0.0.1, for example"
         ) from None
     if older is not None:
+        if _shares_address(older):
+            raise ConfigError(
+                f"a second socket listens on {address}, so no release can take over",
+                hint="roll back, then end the process that has it, which this command shows:"
+                f" ss -ltnp sport = :{port}",
+            )
         _attach(older, [_OLDER])
     made = bind_one("the program", socket.SOCK_STREAM, host, port, joins=older is not None)
     # This is set only after the bind, which must fail if another process has the address.
@@ -234,6 +252,24 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
     if older is None:
         _attach(made, [_OLDER])
     return made
+
+
+def _shares_address(listener: socket.socket) -> bool:
+    """Return True if the kernel lists another socket that listens at the same TCP address.
+
+    After SIGUSR2, agents up to 0.2.0.dev2 left such a socket to the next program that they started.
+    """
+    table = Path("/proc/self/net", "tcp6" if listener.family == socket.AF_INET6 else "tcp")
+    try:
+        with table.open(encoding="ascii") as lines:
+            # The listening sockets come first, so the many connections of a server are not read.
+            rows = map(str.split, islice(lines, 1, None))
+            listening = takewhile(lambda row: row[3] == _LISTENING, rows)
+            address_by_inode = {int(row[9]): row[1] for row in listening}
+    except OSError:
+        return False
+    own = address_by_inode.pop(os.fstat(listener.fileno()).st_ino, None)
+    return own in address_by_inode.values()
 
 
 def _listen_at_path(path: str, older: socket.socket | None) -> socket.socket:

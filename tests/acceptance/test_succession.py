@@ -97,6 +97,9 @@ async def test_the_agent_is_replaced_before_the_upgrade(agents):
         code, _, said = await upgrade(agents, "2.0")
         assert code == ExitCode.OK, said
         await agents.replace("a")
+        # A socket that the first upgrade has left open would disturb only the next takeover.
+        code, _, said = await agents.ask("a", "restart", "--soak", "0s", "--wait", "--reason", "x")
+        assert code == ExitCode.OK, said
         assert await answers(load.address) == "2.0"
     assert (load.failed, set(load.answers)) == ({}, {"1.0", "2.0"})
 

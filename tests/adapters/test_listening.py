@@ -160,3 +160,37 @@ def test_a_trial_connection_reaches_only_the_newer_release(address):
         assert shares(address, older, newer) == [TIMES, 1]
     newer.close()
     older.close()
+
+
+def copy_of(sockets):
+    """Return a copy of a listening socket, such as a process has that inherited it."""
+    (descriptor,) = sockets.descriptors.values()
+    return socket.socket(fileno=socket.dup(descriptor))
+
+
+def test_a_copy_of_a_retired_socket_gets_no_connection(address):
+    first = listen(address)
+    with copy_of(first):
+        second = ListeningSockets.open([address], first)
+        second.take_over()
+        first.retire()
+        third = ListeningSockets.open([address], second)
+        assert shares(address, second, third) == [TIMES, 0]
+        third.take_over()
+        assert shares(address, second, third) == [0, TIMES]
+    second.close()
+    third.close()
+
+
+@pytest.mark.parametrize("address", HOSTS, indirect=True)
+def test_no_release_starts_beside_a_socket_that_an_earlier_agent_has_leaked(address):
+    first = listen(address)
+    with copy_of(first):
+        second = ListeningSockets.open([address], first)
+        second.take_over()
+        first.close()
+        with pytest.raises(ConfigError, match="a second socket"):
+            ListeningSockets.open([address], second).close()
+        assert shares(address, second) == [TIMES]
+    ListeningSockets.open([address], second).close()
+    second.close()

@@ -1,4 +1,4 @@
-"""No signal is lost while an agent replaces itself."""
+"""No signal is lost, and no file descriptor leaks, while an agent replaces itself."""
 
 import subprocess
 import sys
@@ -60,8 +60,8 @@ else:
 """
 
 
-def waiting(*arguments):
-    command = [sys.executable, "-c", AGENT, *arguments]
+def waiting(*arguments, agent=AGENT):
+    command = [sys.executable, "-c", agent, *arguments]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert ended.returncode == 0, ended.stderr
     return ended.stdout.split()
@@ -91,3 +91,46 @@ def test_a_signal_whose_handler_was_next_is_passed_on():
 @pytest.mark.parametrize(("name", "moment"), [("SIGTERM", "during"), ("SIGHUP", "pause")])
 def test_an_agent_that_starts_again_gets_the_signal(name, moment):
     assert waiting("again", name, moment, "this") == [name]
+
+
+# Prints the four descriptors that it hands over. Then it prints those that a child gets after the
+# replacement, after a repeated start or after a failed `exec`.
+LEAKING_AGENT = """
+import asyncio, os, socket, sys
+import uvloop
+from peerupgrade.agent.program import handover, signals
+from peerupgrade.errors import ConfigError, ProgramError
+
+async def replace():
+    sockets = {"127.0.0.1:80": socket.socket().detach()}
+    program = handover.RunningProgram(0, ("1.0", ""), os.pipe()[0], 0.0, sockets=sockets)
+    held = await signals.hold_signals(stops=True)
+    store = os.pipe()[0]
+    for fd in (*sockets.values(), program.output_fd, store, held):
+        print(os.readlink(f"/proc/self/fd/{fd}"), flush=True)
+    handover.exec_next_agent(handover.Handover("", store, program, signals_fd=held), {})
+
+async def list_descriptors():
+    await (await asyncio.create_subprocess_exec("ls", "-l", "/proc/self/fd/")).wait()
+
+received = handover.received_handover()
+if received.program is None:
+    if sys.argv[1] == "failed":
+        sys.executable = "/nonexistent"
+    try:
+        uvloop.run(replace())
+    except ProgramError as error:
+        assert "/nonexistent" in str(error)
+elif sys.argv[1] == "repeated" and "REPEATED" not in os.environ:
+    handover._PAUSE_S = 0.01
+    handover.start_again(received, ConfigError("no store"), {"REPEATED": "1"})
+uvloop.run(list_descriptors())
+"""
+
+
+@pytest.mark.parametrize("start", ["replaced", "repeated", "failed"])
+def test_no_child_inherits_what_was_handed_over(start):
+    printed = waiting(start, agent=LEAKING_AGENT)
+    handed_over, inherited = set(printed[:4]), set(printed[4:])
+    assert inherited
+    assert not handed_over & inherited

@@ -5,6 +5,10 @@ its requests. The old agent disconnects without leaving the cluster, and describ
 environment variable. Until the new agent is admitted, its member cannot acknowledge anything, so
 the acting version does not change under the program.
 
+The file descriptors that are handed over are inheritable only during `exec`. Unlike asyncio, uvloop
+passes every inheritable descriptor to each child. The next release of the program would then keep
+the listening sockets of the previous one open, and clients would wait there in vain.
+
 An agent that is killed cannot hand anything over. For that case, a file describes the program.
 """
 
@@ -98,6 +102,14 @@ class Handover:
     held: tuple[str, ...] = ()
     signals_fd: int = -1
 
+    def set_inheritable(self, *, inheritable: bool) -> None:
+        """Set whether the file descriptors that are handed over stay open across `exec`."""
+        program = self.program
+        kept = () if program is None else (program.output_fd, *program.sockets.values())
+        for fd in (*kept, self.store_fd, self.signals_fd):
+            if fd >= 0:
+                os.set_inheritable(fd, inheritable)
+
 
 def received_handover() -> Handover:
     """Return the state passed on by the agent that this one has replaced; empty at a first start.
@@ -106,6 +118,7 @@ def received_handover() -> Handover:
     """
     text = os.environ.pop(_VARIABLE, "")
     handover = msgspec.json.decode(text, type=Handover) if text else Handover()
+    handover.set_inheritable(inheritable=False)
     if handover.signals_fd >= 0:
         collect_signals(handover.signals_fd)
         os.close(handover.signals_fd)
@@ -169,17 +182,23 @@ def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoRetur
 
     `handover` is the state that the new agent inherits, such as the running program. `variables`
     are added to its environment.
+
+    Raises:
+        ProgramError: The new agent cannot be executed.
     """
-    program = handover.program
-    kept = () if program is None else (program.output_fd, *program.sockets.values())
-    for fd in (*kept, handover.store_fd, handover.signals_fd):
-        if fd >= 0:
-            os.set_inheritable(fd, True)
-    os.chdir(working_directory())  # a link may have moved
     command = _command()
     environment = {**os.environ, **variables, _VARIABLE: msgspec.json.encode(handover).decode()}
-    collect_signals(handover.signals_fd)  # an earlier release does not read the pipe
-    os.execve(command[0], command, environment)  # noqa: S606 - no shell is needed
+    handover.set_inheritable(inheritable=True)
+    try:
+        os.chdir(working_directory())  # a link may have moved
+        collect_signals(handover.signals_fd)  # an earlier release does not read the pipe
+        os.execve(command[0], command, environment)  # noqa: S606 - no shell is needed
+    except OSError as error:
+        handover.set_inheritable(inheritable=False)
+        raise ProgramError(
+            f"the next agent cannot be started with {error.filename} ({error.strerror})",
+            hint="repair the installation of peerupgrade, then start the agent again",
+        ) from error
 
 
 def _command() -> list[str]:

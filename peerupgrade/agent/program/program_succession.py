@@ -91,7 +91,7 @@ class Succession:
             try:
                 how = await self._starter.end(run)
             finally:
-                run.sockets.close()
+                run.sockets.retire()
             version = run.versions[0]
             sentence = f"The program of release {version} has been stopped. It {how}."
             self._report(f"{version} stopped: {how}", sentence)
