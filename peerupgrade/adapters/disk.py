@@ -14,18 +14,22 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shlex
 import struct
 import zlib
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from peerupgrade.adapters.replacing import open_draft
 from peerupgrade.compat import first_format
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import ConfigError, DataError, DiskError
 from peerupgrade.reading import bounded
+from peerupgrade.reading.texts import warn_once
 from peerupgrade.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
 
+WORKER_LOCK = "worker.lock"  # a worker of a web server reserves its state directory with this file
 _FILE = "state"
 # Number of the save, size of its payload, size of the slot. A CRC-32 of these follows.
 _HEADER = struct.Struct(">QII")
@@ -46,12 +50,24 @@ def open_state_directory(directory: Path) -> int:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)  # it may have existed with wider permissions
+        _warn_of_other_owner(directory)
         return os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
         raise DiskError(
             f"the directory {directory} cannot be used ({error.strerror})",
             hint="choose a state_dir that this user can create and write",
         ) from error
+
+
+def _warn_of_other_owner(directory: Path) -> None:
+    """Warn if root runs another user's node, because new logs and locks will belong to root."""
+    status = directory.stat()
+    if os.geteuid() == 0 and status.st_uid != 0:
+        warn_once(
+            f"This node runs as root, but its state directory belongs to user {status.st_uid}."
+            " Before that user starts the node again, run:"
+            f" chown -R {status.st_uid}:{status.st_gid} {shlex.quote(str(directory.absolute()))}"
+        )
 
 
 def has_persisted_state(directory: Path) -> bool:
@@ -184,9 +200,7 @@ class FileDisk:
         blocks = -(-(_OVERHEAD_BYTES + len(payload)) // _BLOCK_BYTES)
         self._number, self._slot_bytes = 0, 2 * blocks * _BLOCK_BYTES  # with room to grow
         slot = _slot(0, payload, self._slot_bytes)
-        new = self._path.with_suffix(".new")
-        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_DSYNC
-        self._fd = os.open(new, flags, 0o600)
+        self._fd, new = open_draft(self._path, 0o600, os.O_DSYNC)
         _write(self._fd, slot.ljust(2 * self._slot_bytes, b"\0"), 0)
         os.fsync(self._fd)
         new.replace(self._path)

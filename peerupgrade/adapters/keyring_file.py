@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeAlias
 
+from peerupgrade.adapters.replacing import copy_access
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
 from peerupgrade.reading.texts import decode, entries
@@ -28,7 +29,7 @@ _log = logging.getLogger(__name__)
 _HEADER = "# Gossip keys. The first one encrypts. To change them: peerupgrade keyring --help\n"
 _BYTES_MAX = 16 * 1024
 
-_FileState: TypeAlias = tuple[int, int, int, int]
+_FileState: TypeAlias = tuple[int, ...]
 
 
 class KeyringFile:
@@ -74,7 +75,7 @@ class KeyringFile:
         return keyring
 
     def save(self, keyring: Keyring) -> None:
-        """Replace the file atomically with the given keys.
+        """Replace the file atomically with the given keys, and keep its owner and its mode.
 
         Raises:
             ConfigError: The file cannot be written. The previous file is kept.
@@ -86,11 +87,17 @@ class KeyringFile:
                 with os.fdopen(fd, "w", encoding="ascii") as file:
                     file.write(text)
                     file.flush()
+                    copy_access(self.path, fd)
                     os.fsync(fd)
                 Path(draft).replace(self.path)
             except BaseException:
                 Path(draft).unlink(missing_ok=True)
                 raise
+        except PermissionError as error:
+            raise ConfigError(
+                f"the keyring {self.path} cannot be written ({error.strerror})",
+                hint="run the command as root, or as the owner of the file and its directory",
+            ) from error
         except OSError as error:
             raise self._error("cannot be written", error) from error
 
@@ -98,12 +105,15 @@ class KeyringFile:
     def editing(self) -> Iterator[None]:
         """Keep other processes from editing the keyring file during a `with` block.
 
-        The lock is on the file's directory, so it also covers other keyring files there.
+        The lock is on the file's directory, so it also covers other keyring files there. If `path`
+        is a symbolic link, it becomes the link's target, so that saving does not replace the link.
 
         Raises:
             ConfigError: The directory does not exist.
         """
         try:
+            if self.path.is_symlink() and self.path.exists():
+                self.path = self.path.resolve()
             fd = os.open(self.path.parent, os.O_RDONLY | os.O_DIRECTORY)
         except OSError as error:
             raise self._error("cannot be edited", error) from error
@@ -123,8 +133,9 @@ class KeyringFile:
         except OSError as error:
             raise self._error("cannot be read", error) from error
         mode = stat.S_IMODE(status.st_mode)
-        # root can give a file to the group of one service, as Kubernetes does with secrets.
-        by_root = status.st_uid == 0 and os.geteuid() != 0
+        # root can give a file to the group of one service, as Kubernetes does with secrets. Only
+        # root can change the keys in such a file, so root must be able to read it, too.
+        by_root = status.st_uid == 0 and (os.geteuid() != 0 or status.st_gid != 0)
         if mode & (0o037 if by_root else 0o077):
             raise ConfigError(
                 f"other users can read the keyring {self.path}, its mode is {mode:04o}",
@@ -146,7 +157,8 @@ class KeyringFile:
             status = self.path.stat()
         except OSError:
             return None
-        return status.st_mtime_ns, status.st_ino, status.st_size, status.st_mode
+        access = status.st_mode, status.st_uid, status.st_gid
+        return status.st_mtime_ns, status.st_ino, status.st_size, *access
 
     def _error(self, what: str, error: OSError) -> ConfigError:
         return ConfigError(

@@ -19,13 +19,11 @@ from dataclasses import fields, replace
 from itertools import count
 from pathlib import Path
 
-from peerupgrade.adapters.disk import open_state_directory
+from peerupgrade.adapters.disk import WORKER_LOCK, open_state_directory
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.connections import state_directory
 from peerupgrade.settings import Settings, WorkerSettings
-
-_LOCK = "worker.lock"
 
 
 def worker_settings(settings: Settings) -> Settings:
@@ -82,7 +80,7 @@ def _is_worker() -> bool:
 def _lock(directory: Path) -> bool:
     """Lock a directory until this process ends; return False if another process has it."""
     os.close(open_state_directory(directory))
-    file = os.open(directory / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
+    file = os.open(directory / WORKER_LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -181,3 +181,53 @@ def test_root_may_give_a_keyring_to_the_group_of_a_service(path, monkeypatch):
     path.chmod(0o444)
     with pytest.raises(ConfigError, match="other users can read"):
         KeyringFile(path).load()
+
+
+def access(path):
+    status = path.stat()
+    return status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.parametrize("before", [(10001, 10002, 0o400), (0, 10002, 0o640)])
+def test_a_rotation_by_root_keeps_owner_group_and_mode(run, path, both, before):
+    os.chown(path, *before[:2])
+    path.chmod(before[2])
+    for words in (("add", "--new"), ("use", OTHER_KEY.name), ("remove", KEY.name)):
+        assert (run(*words)[0], access(path)) == (ExitCode.OK, before)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.parametrize(
+    ("before", "is_changed"),
+    [((10001, 0, 0o600), False), ((0, 10002, 0o640), False), ((0, 10002, 0o600), True)],
+)
+def test_a_user_who_cannot_give_files_away_locks_nobody_out(
+    run, path, both, monkeypatch, before, is_changed
+):
+    def refuse(*_):
+        raise PermissionError(1, "Operation not permitted")
+
+    os.chown(path, *before[:2])
+    path.chmod(before[2])
+    monkeypatch.setattr(os, "fchown", refuse)
+    _, _, err = run("use", OTHER_KEY.name)
+    assert (names(path)[0] == OTHER_KEY.name) == is_changed
+    assert ("run the command as root" in err) != is_changed
+    assert list(path.parent.iterdir()) == [path]
+
+
+def test_a_change_reaches_the_file_behind_a_link(run, path, both):
+    target = path.rename(path.with_name("target"))
+    path.symlink_to(target.name)
+    run("use", OTHER_KEY.name)
+    assert (path.is_symlink(), names(target)[0]) == (True, OTHER_KEY.name)
+
+
+def test_a_change_keeps_extended_attributes(run, path, both):
+    try:
+        os.setxattr(path, "user.label", b"secret")
+    except OSError:
+        pytest.skip("this file system has no extended attributes")
+    run("use", OTHER_KEY.name)
+    assert os.getxattr(path, "user.label") == b"secret"

@@ -27,6 +27,7 @@ from urllib.parse import urlsplit
 
 from peerupgrade.adapters.embedded.directory import make_private, try_lock
 from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
+from peerupgrade.adapters.replacing import replace_text
 from peerupgrade.errors import ConfigError, DiskError, ProgramError
 from peerupgrade.reading import bounded
 
@@ -136,10 +137,7 @@ def _keep(directory: Path, starting_fd: int) -> None:
     server = EmbeddedServer(directory, password=known.password, port=known.port or 0)
     try:
         asyncio.run(server.start())
-        new = url_path.with_suffix(".new")
-        with open(_open(new), "w", encoding="utf-8") as file:
-            file.write(server.url)
-        new.replace(url_path)
+        replace_text(url_path, server.url, mode=0o600)
     except (ConfigError, OSError) as error:
         print(error)  # noqa: T201 - read by the process that started the keeper
         asyncio.run(server.stop())

@@ -33,6 +33,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from peerupgrade.adapters.clock import BoottimeClock
+from peerupgrade.adapters.replacing import replace_text
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
 from peerupgrade.agent.config.settings import AgentSettings
@@ -206,10 +207,8 @@ class Supervisor:
         self._told = version
 
     def _write_acting(self, version: str) -> None:
-        new = self._acting_file.with_suffix(".new")
         try:
-            new.write_text(f"{version}\n", encoding="utf-8")
-            new.replace(self._acting_file)
+            replace_text(self._acting_file, f"{version}\n")
         except OSError as error:
             raise DiskError(
                 f"{self._acting_file} cannot be written ({error.strerror})", hint=WRITABLE_HINT

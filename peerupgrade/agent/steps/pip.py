@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import shlex
 import shutil
 from collections.abc import Mapping
@@ -22,6 +21,7 @@ from zipfile import ZipFile
 
 from packaging.utils import canonicalize_version
 
+from peerupgrade.adapters.replacing import replace_text
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.steps import check_options
 from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
@@ -208,9 +208,4 @@ def _check_room(wheels: Path) -> None:
 
 def _write(path: Path, text: str) -> None:
     """Write a text file atomically and durably, because the power may fail while pip runs."""
-    new = path.with_suffix(".new")
-    with new.open("w", encoding="utf-8") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    new.replace(path)
+    replace_text(path, text, durable=True)
