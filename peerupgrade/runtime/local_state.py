@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from peerupgrade.adapters.disk import has_persisted_state, read_state
+from peerupgrade.adapters.disk import WORKER_LOCK, has_persisted_state, read_state
 from peerupgrade.adapters.embedded.directory import try_lock
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ConfigError, DataError, RefusedError
@@ -41,13 +41,18 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
             stack.callback(os.close, fd)
             return try_lock(fd)
 
+        def lock_node(place: Path) -> bool:
+            worker = place / WORKER_LOCK
+            return lock(place) and (not worker.is_file() or lock(worker))
+
         try:
-            nodes = sorted(entry for entry in directory.glob("[!.]*") if entry.is_dir())
-            # The shared store, and those that each node had in the first release.
-            stores = [*directory.glob(f".*/{_SERVER_LOCK}"), *directory.glob(f"*/*/{_SERVER_LOCK}")]
+            # A `state_dir` can name any of these directories, even that of the cluster itself.
+            places = _directories(directory)
+            stores = [place / _SERVER_LOCK for place in places if (place / _SERVER_LOCK).is_file()]
+            nodes = [place for place in places if has_persisted_state(place)]
             for node in nodes:
                 _check_local(node, has_embedded_store=bool(stores))
-            running = [node.name for node in nodes if not lock(node)]
+            running = [place.name for place in places if not lock_node(place)]
             if running:
                 raise RefusedError(
                     f"cluster {directory.name!r} still runs on {join_names(running)}",
@@ -87,9 +92,13 @@ def delete_cluster(directory: Path) -> None:
         raise _unusable(error, "deleted") from error
 
 
+def _directories(top: Path) -> list[Path]:
+    """List a directory and those below it, each once. Links are listed, but not searched."""
+    paths = (top, *top.rglob("*"))
+    return sorted({path.resolve(): path for path in paths if path.is_dir()}.values())
+
+
 def _check_local(node: Path, *, has_embedded_store: bool) -> None:
-    if not has_persisted_state(node):
-        return
     try:
         store = read_state(node).store  # "" if an older release has saved it
     except DataError:
