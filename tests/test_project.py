@@ -15,13 +15,15 @@ from tests.support.programs import program
 ROOT = Path(__file__).parents[1]
 
 
-def test_the_workflow_is_valid_and_runs_the_script_of_continuous_integration():
-    workflow = ROOT / ".github/workflows/ci.yml"
+@pytest.mark.parametrize(("name", "script"), [("ci", ".ci/run"), ("nightly", "scripts/nightly")])
+def test_a_workflow_is_valid_and_runs_its_script(name, script):
+    workflow = ROOT / f".github/workflows/{name}.yml"
     done = subprocess.run(
         [program("actionlint"), workflow], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "- run: .ci/run\n" in workflow.read_text()
+    assert f"- run: {script}\n" in workflow.read_text()
+    assert os.access(ROOT / script, os.X_OK)
 
 
 def test_every_dependency_is_pinned_within_its_range():

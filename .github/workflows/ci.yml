@@ -15,10 +15,10 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 40
     container:
       image: debian:bookworm
-      # Some tests mount file systems and start systemd in a container of their own.
+      # Some tests mount file systems and make network namespaces.
       options: --init --privileged
     steps:
       - name: Install Python and Git

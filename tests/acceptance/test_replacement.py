@@ -54,7 +54,7 @@ class Load:
                 await asyncio.sleep(0.01)
 
 
-@pytest.mark.trial
+@pytest.mark.trial(ci=True)
 async def test_no_request_notices_that_the_agent_is_replaced(agents, last_release, this_release):
     port = free_port()
     # While "b" has the last release, the protocol level stays, and so the way back remains open.

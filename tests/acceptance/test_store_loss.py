@@ -92,7 +92,7 @@ async def test_nodes_operate_while_the_store_is_down(binary, tmp_path):
         await history_says(cluster, "unverified", "verified")
 
 
-@pytest.mark.trial
+@pytest.mark.trial(ci=True)
 async def test_failover_to_a_replica_that_missed_the_raise(binary, tmp_path):
     async with (
         tcp_server(tmp_path / "one", binary) as primary,

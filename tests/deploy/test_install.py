@@ -15,7 +15,7 @@ def run(*command, **options):
     return done.stdout
 
 
-@pytest.mark.trial
+@pytest.mark.trial(ci=True)
 def test_a_wheel_does_the_main_job(tmp_path):
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check")
     run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", tmp_path, ".")

@@ -6,7 +6,7 @@ from tests.examples.shop.trial import run
 from tests.support.postgres import IS_INSTALLED
 
 
-@pytest.mark.trial
+@pytest.mark.trial(ci=True)
 @pytest.mark.asyncio
 @pytest.mark.skipif(not IS_INSTALLED, reason="apt install postgresql")
 async def test_no_request_fails_and_no_write_is_lost_while_masters_are_killed():

@@ -10,6 +10,7 @@ import fcntl
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -82,7 +83,7 @@ def _fetch(name):
     _complete(name).touch()
 
 
-if __name__ == "__main__":  # continuous integration fetches everything before the tests begin
-    for _name in PROGRAMS:
+if __name__ == "__main__":  # fetches the named programs, or all, before the tests begin
+    for _name in sys.argv[1:] or PROGRAMS:
         if not missing(_name):
             program(_name)
