@@ -20,6 +20,7 @@ from benchmarks.containers import Host
 from peerupgrade import Client
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
+from tests.support import releases
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio
@@ -241,13 +242,22 @@ async def test_an_ephemeral_agent_is_a_sidecar(platform, tmp_path):
     assert json.loads((await platform.command("members", "--json"))[1])["members"] == []
 
 
-async def test_a_master_of_the_last_release_does_not_skip_the_bake_time(
-    platform, agents, last_release, tmp_path
+@pytest.fixture
+def older_release(tmp_path_factory):
+    """The last release that knows no bake time."""
+    home = tmp_path_factory.mktemp("older")
+    (wheel,) = (releases.DIRECTORY / "0.2.0.dev1").glob("*.whl")
+    with releases.running(releases.unpack(wheel, home / "packages"), home / "home") as release:
+        yield release
+
+
+async def test_a_master_of_an_older_release_does_not_skip_the_bake_time(
+    older_release, platform, agents, tmp_path
 ):
     versions = tmp_path / "versions"
     versions.write_text("titles\ncents\n")
     (tmp_path / "a.version").write_text("titles")
-    agents.releases["a"] = last_release
+    agents.releases["a"] = older_release
     agents.start("a", version_scheme="list", version_list=str(versions))
     await platform.shows("history", "formed")
     new = await platform.start(NEW, bake_s=2)
