@@ -522,8 +522,13 @@ class Handlers:
         )
 
     async def _run_command(self, command: commands.OperatorCommand) -> upgrade.Upgrade:
-        await self._view.run_command(command)
-        return responses.upgrade_response(await self._view.report(), self._view.gossip())
+        reply = await self._view.run_command(command)
+        assert isinstance(reply, Done)  # any other reply was raised as an error
+        # The report is a second read, which may fail, or show a later rollout.
+        rollout = reply.view.record.rollout if reply.view.record is not None else None
+        accepted = upgrade.AcceptedRollout.of(rollout) if rollout is not None else None
+        response = responses.upgrade_response(await self._view.report(), self._view.gossip())
+        return msgspec.structs.replace(response, accepted=accepted)
 
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:

@@ -11,6 +11,7 @@ from peerupgrade.api.responses import upgrade_response
 from peerupgrade.api.rollout_goal import Goal, judge
 from peerupgrade.cli.change import upgrade
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, Slot
@@ -485,6 +486,13 @@ def test_old_data_does_not_choose_the_rollout_to_wait_for(node, run, monkeypatch
     monkeypatch.setattr(upgrade, "next_poll", the_store_answers)
     code, _, err = run(*words.split(), "--wait")
     assert (code, "the rollout is paused" in err) == (ExitCode.NOT_SETTLED, True)
+
+
+def test_wait_follows_the_rollout_that_the_store_has_accepted(node, run):
+    node.reply = Done(View(replace(RECORD, rollout=ROLLOUT), "server1"))
+    knows(node, None, rollout_end=EndedRollout("4.30", V("1.5"), 1, 2))
+    code, _, err = run("upgrade", "start", "2.0", "--wait")
+    assert (code, "another rollout has followed" in err) == (ExitCode.NOT_SETTLED, True)
 
 
 MIGRATES = HookState("migration", V("2.0"), "fill", started_at_ms=NOW_MS - 60_000)
