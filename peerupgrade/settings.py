@@ -322,9 +322,9 @@ class Settings:
         bool,
         about(
             GOSSIP,
-            f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless you change gossip."
-            " Take the key from the store, unless keyring is given; anyone who can read the store"
-            " can then read and forge gossip.",
+            f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless you change"
+            " gossip. Take the key from the store, unless keyring is given; anyone who can read the"
+            " store can then read and forge gossip.",
             level=levels.ANY,
         ),
     ] = False
