@@ -79,12 +79,12 @@ class Machines:
 
     def lose(self, name):
         """Let a host vanish without a last packet, after the load balancer has given it up."""
-        self.router.run(f"rm ready/{name}; sleep 1; ip rule add iif {name} blackhole")
+        self.router.run(f"rm ready/{name}; sleep 1; ip rule add from 192.0.2.{name[1]} blackhole")
         self.hosts[name].run(f"ip rule add to {ROUTER} blackhole")
         self.hosts[name].kill()
 
     def repair(self, name):
-        self.router.run(f"ip rule delete iif {name} blackhole")
+        self.router.run(f"ip rule delete from 192.0.2.{name[1]} blackhole")
         self.hosts[name].run(f"ip rule delete to {ROUTER} blackhole")
         self.boot(name)
 
