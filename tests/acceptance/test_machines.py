@@ -127,7 +127,7 @@ def test_an_upgrade_fails_no_request_and_a_dead_host_spends_the_budget(machines,
     for host in (n1, router):  # the router has no node, so its commands ask the store
         assert "n3 is unreachable" in host.run("! peerupgrade slot take n2")
     wait_until(lambda: machines.ask("members", "n2")["members"][2]["state"] == "failed")
-    assert "n3 is unreachable" in " ".join(router.run("! peerupgrade why").split())
+    wait_until(lambda: "budget_spent" in router.run("! peerupgrade why -o json"))
     assert machines.installed == ["2.0"] * 3
     assert machines.ask("members")["slots"] == []
 
