@@ -68,7 +68,13 @@ class _NoSeconds(float):
     """
 
 
-_NO_CHANGES, _NO_SECONDS = _NoChanges(), _NoSeconds()
+class _NoAddress(str):
+    """The type of the default of `gossip`, so that an explicit loopback address is always kept."""
+
+    __slots__ = ()
+
+
+_NO_CHANGES, _NO_SECONDS, _NO_ADDRESS = _NoChanges(), _NoSeconds(), _NoAddress(_LOOPBACK)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -322,16 +328,16 @@ class Settings:
         bool,
         about(
             GOSSIP,
-            f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless you change"
-            " gossip. Take the key from the store, unless keyring is given; anyone who can read the"
-            " store can then read and forge gossip.",
+            f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless gossip is given."
+            " Take the key from the store, unless keyring is given; anyone who can read the store"
+            " can then read and forge gossip.",
             level=levels.ANY,
         ),
     ] = False
     gossip: Annotated[
         str,
         about(GOSSIP, "HOST:PORT for gossip, UDP and TCP. Port 0: any free port.", empty="none"),
-    ] = _LOOPBACK
+    ] = _NO_ADDRESS
     advertise: Annotated[
         str,
         about(
@@ -364,8 +370,9 @@ class Settings:
         """
         if isinstance(self.state_dir, Path):
             object.__setattr__(self, "state_dir", str(self.state_dir))
-        if self.gossip_between_machines and self.gossip == _LOOPBACK:
-            object.__setattr__(self, "gossip", f"[::]:{GOSSIP_PORT}")
+        if isinstance(self.gossip, _NoAddress):
+            gossip = f"[::]:{GOSSIP_PORT}" if self.gossip_between_machines else _LOOPBACK
+            object.__setattr__(self, "gossip", gossip)
         check_all(self, DECLARED)
         if self.ephemeral or self.observer:
             self._make_ephemeral()

@@ -18,7 +18,7 @@ from peerupgrade.settings import Settings
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
-SETTINGS = Settings(name="a", installed="1", gossip="localhost:0", gossip_between_machines=True)
+SETTINGS = Settings(name="a", installed="1", gossip="127.0.0.1:0", gossip_between_machines=True)
 
 
 @pytest_asyncio.fixture
