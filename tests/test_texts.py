@@ -27,6 +27,8 @@ OWN_FILES = {
     "adapters/embedded/server.py": "the log of the server",
     "adapters/embedded/shared.py": "the URL that the keeper has written",
     "adapters/keyring_file.py": "decodes the file with `texts` after a check of its mode",
+    "adapters/addresses.py": "/proc",
+    "agent/config/hosts.py": "looks for a line that it has written",
     "adapters/redis/scripts.py": "Lua scripts",
     "agent/commands/descendants.py": "/proc",
     "agent/probes/health_probes.py": "/proc",
@@ -98,7 +100,12 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
         for place in OWN_FILES
         if {"read_text", "read_bytes"} & set(reads(ast.parse((root / place).read_text())))
     }
-    of_kernel = {"agent/commands/descendants.py", "agent/upgrading/reboots.py", "api/discovery.py"}
+    of_kernel = {
+        "adapters/addresses.py",
+        "agent/commands/descendants.py",
+        "agent/upgrading/reboots.py",
+        "api/discovery.py",
+    }
     of_python = {"agent/steps/packages.py", "runtime/on_demand.py", "testing/gates.py"}
     of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
     assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}

@@ -203,8 +203,12 @@ async def test_a_killed_node_is_reported_without_an_upgrade(agents):
     await agents.form("a", "b", "c")
     await agents.nothing_blocks("a")
     agents.signal("c", signal.SIGKILL)
-    found = await agents.until("a", ("c", "failed"))
-    assert (found["c"]["state"], found["a"]["state"]) == ("failed", "serving")
+
+    async def has_missed_its_check_in():
+        found = await agents.until("a", ("c", "failed"))
+        return (found["c"]["state"], found["a"]["state"]) == ("failed", "serving")
+
+    await eventually(has_missed_its_check_in)
     code, why, _ = await agents.ask("a", "why")
     assert code == ExitCode.NOT_SETTLED
     (told,) = why["blockers"]

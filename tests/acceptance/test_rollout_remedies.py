@@ -7,6 +7,7 @@ import pytest
 
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.model.member import HealthState
+from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 from peerupgrade.errors import ExitCode
 from tests.acceptance.walk import walks
 
@@ -65,7 +66,7 @@ async def rolls(walk, *words, b=None, names=("a", "b"), **settings):
 async def test_a_running_rollout(walk):
     program = Turns("drain")
     await rolls(walk, b=program)
-    await walk.blocked("step_runs", "b", "wait", "start it again")
+    await walk.blocked("step_runs", "b", "no action needed")
     await walk.blocked("rollout", "", "peerupgrade upgrade abort")
     program.fixed.set()
     await walk.freed("step_runs", "b")
@@ -78,7 +79,7 @@ async def test_a_running_rollout(walk):
 async def test_a_lease_that_ends_during_a_turn(walk, gone):
     program = Turns("install")
     await rolls(walk, b=program, lease_s=3.0)
-    await walk.blocked("step_runs", "b", "wait", "start it again")
+    await walk.blocked("step_runs", "b", "no action needed")
     await program.reached.wait()  # before it is drained, it would be excluded
     await walk.crash("b")
     program.fixed.set()
@@ -127,11 +128,14 @@ async def test_rollout_paused(walk):
 
 @walks("turn_not_begun")
 @pytest.mark.parametrize("gone", [False, True])
-async def test_turn_not_begun(walk, gone):
+async def test_turn_not_begun(walk, gone, monkeypatch):
     programs = await rolls(walk, "--skip", "b")
     await walk.freed("rollout")
-    await walk.crash("b")
-    await walk.command("upgrade", "start", "2.0")
+    with monkeypatch.context() as patch:  # b answers the roll call, and dies before it begins
+        patch.setattr(NodeUpgrade, "reconcile", lambda *_: [])
+        await walk.command("upgrade", "start", "2.0")
+        await walk.blocked("turn_not_begun", "b")
+        await walk.crash("b")
     await walk.blocked("turn_not_begun", "b", "start b again", "exclude it if it is gone")
     if gone:
         await walk.exclude("b")
@@ -341,10 +345,11 @@ async def test_drained_because_it_was_skipped_while_unhealthy(walk, gone):
     program.ill = True
     program.fixed.set()
     await walk.command("upgrade", "skip", "b")
-    await walk.blocked("drained", "b", "fix its program", "exclude it if it is gone")
+    await walk.blocked("drained", "b", "fix its program")
     await walk.freed("rollout")
     if gone:
         await walk.crash("b")
+        await walk.blocked("drained", "b", "exclude it if it is gone")
         await walk.exclude("b")
     else:
         program.ill = False

@@ -598,6 +598,7 @@ async def test_a_broken_keyring_file_keeps_the_old_keys(nodes, caplog, breaks, s
     assert said in errors[0]
     one.link.send(two.link.address, ACK)
     assert await two.hears(1) == [ACK]
+    two.file.path.unlink(missing_ok=True)  # saving would keep a wrong mode
     two.file.save(Keyring([KEY, OTHER_KEY]))
     await until(lambda: len(two.link._frames.keyring.keys) == 2)
 

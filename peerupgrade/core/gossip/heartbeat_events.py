@@ -40,10 +40,10 @@ def _condition_event(after: Heartbeat) -> Emit:
     name, by = after.id, after.reported_by
     match after.condition:
         case Condition.SUSPECT:
-            sentence = f"{name} has not answered {by}, and counts as unreachable if that lasts."
+            sentence = f"{name} has not answered the gossip of {by}."
             return Emit(EventName.NODE_SUSPECTED, f"{name} does not answer {by}", sentence)
         case Condition.FAILED:
-            sentence = f"{name} is unreachable, because it has not answered {by} for a while."
+            sentence = f"{name} is unreachable by gossip, and has not answered {by} for a while."
             return Emit(EventName.NODE_FAILED, f"{name} is unreachable, says {by}", sentence)
         case Condition.LEFT:
             # A node says goodbye whenever it stops. Only the store knows whether it stays a member.
