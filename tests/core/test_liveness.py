@@ -5,7 +5,7 @@ import pytest
 from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
 from peerupgrade.core.gossip.view import GossipView, Sighting
-from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Evidence, Verdict, judge
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Evidence, Verdict, failed_names, judge
 from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.model.member import MembershipState
@@ -65,6 +65,12 @@ def test_the_verdict_follows_from_the_store_and_from_gossip(seconds, gossip, exp
 def test_without_check_ins_gossip_decides(gossip, expected):
     assert verdict(member("a"), NOW_MS, **GOSSIP[gossip]) is expected
     assert verdict(silent_for(60), store_works=False, **GOSSIP[gossip]) is expected
+
+
+def test_a_rollout_reacts_only_to_a_long_silence():
+    for seconds, failed in ((8, set()), (16, {"a"})):
+        state = cluster(silent_for(seconds))
+        assert failed_names(state, judge(state, Evidence(**GOSSIP["has just failed"]))) == failed
 
 
 def test_members_get_time_to_return_after_an_outage_of_the_store():

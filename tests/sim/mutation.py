@@ -23,7 +23,7 @@ _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
 _SCENARIOS = (
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
-    *("takeover", "way_back", "ways_out"),
+    *("takeover", "way_back", "ways_out", "liveness"),
 )
 _NOT_NEEDED = ("cacheprovider", "schemathesis", "anyio", "valkey")
 
