@@ -2,33 +2,48 @@
 
 Names of durations end in `_s`: seconds. The agent also reads settings from a TOML file, from the
 environment and from options: see `peerupgrade.agent.config.configuration`.
+
+Programs copy settings with `replace` and `asdict`, and pass them through JSON, YAML and pydantic.
+So every field holds a plain value, and settings that are built from those values are the same.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
 from ipaddress import ip_address
+from math import copysign
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias
 
 from msgspec import Meta
 
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.declarations import PATH, Count, Seconds, about, check_all, declarations
+from peerupgrade.reading import sources, texts
+from peerupgrade.reading.declarations import (
+    PATH,
+    Count,
+    Seconds,
+    about,
+    check_all,
+    check_ordered,
+    declarations,
+)
 from peerupgrade.reading.missing import check_none_missing
-
-_log = logging.getLogger("peerupgrade")
 
 _NAME_BYTES_MAX = 128  # names are also used for directories
 _LOCK_SERVERS = (1, 3, 5)
 _LOOPBACK = "127.0.0.1:0"
 GOSSIP_PORT = 7946
 _EPHEMERAL_LEASE_S, _EPHEMERAL_BAKE_S = 30.0, 900.0
+BEFORE_CHANGES = "0"  # the version of a release whose list of changes is empty
+_AUTO = "auto"  # the default of `gossip`, which is replaced by an address
+# The default of `bake_s` must equal 0 for programs that read it. But a copy that is made ephemeral
+# must tell it from an explicit 0, or it would lose its bake time. None fails the first need, and a
+# subclass of float is lost in JSON. The sign of a zero survives every kind of copy.
+_BAKE_NOT_GIVEN = -0.0
 
 NODE = "Node"
 VERSION = "Version"
@@ -48,33 +63,6 @@ _VersionScheme: TypeAlias = Literal["pep440", "semver", "calver", "debian", "lis
 # Gossip packets carry zone and labels, and nodes refuse packets with longer ones.
 _Shown: TypeAlias = Annotated[str, Meta(max_length=128)]
 _Labels: TypeAlias = Annotated[Mapping[_Shown, _Shown], Meta(max_length=32, title="labels")]
-
-
-class _NoChanges(tuple[str, ...]):
-    """The type of the default of `changes`, to tell that default from an explicit empty list.
-
-    The setting `changes` lists named changes that are used in place of version numbers. A new
-    project gives an empty list, which is not the same as not using the setting.
-    """
-
-    __slots__ = ()
-
-
-class _NoSeconds(float):
-    """The type of the default 0 of the setting `bake_s`, to tell it from an explicit 0.
-
-    `bake_s` is how long all nodes must run a release before the acting version rises. A node in a
-    short-lived container replaces the default by a longer time, but keeps an explicit 0.
-    """
-
-
-class _NoAddress(str):
-    """The type of the default of `gossip`, so that an explicit loopback address is always kept."""
-
-    __slots__ = ()
-
-
-_NO_CHANGES, _NO_SECONDS, _NO_ADDRESS = _NoChanges(), _NoSeconds(), _NoAddress(_LOOPBACK)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,14 +122,14 @@ class Settings:
 
     installed: Annotated[str, about(VERSION, "Installed version of the software.")] = ""
     changes: Annotated[
-        _Names,
+        _Names | None,
         about(
             VERSION,
             "Names of the changes that need a gate, oldest first, to use in place of versions. In a"
             " program, the last one is the installed version. Only append to them.",
             level=levels.ANY,
         ),
-    ] = _NO_CHANGES
+    ] = None
     build: Annotated[
         _Shown,
         about(
@@ -249,7 +237,7 @@ class Settings:
             " acting version rises. The longest time of any member applies.",
             level=levels.BAKE_TIME,
         ),
-    ] = _NO_SECONDS
+    ] = _BAKE_NOT_GIVEN
     guard_max_s: Annotated[
         Seconds,
         about(
@@ -336,8 +324,14 @@ class Settings:
     ] = False
     gossip: Annotated[
         str,
-        about(GOSSIP, "HOST:PORT for gossip, UDP and TCP. Port 0: any free port.", empty="none"),
-    ] = _NO_ADDRESS
+        about(
+            GOSSIP,
+            "HOST:PORT for gossip, UDP and TCP. Port 0: any free port. With auto, the address"
+            " depends on gossip_between_machines, as if none were given.",
+            default=_LOOPBACK,
+            empty="none",
+        ),
+    ] = _AUTO
     advertise: Annotated[
         str,
         about(
@@ -370,10 +364,9 @@ class Settings:
         """
         if isinstance(self.state_dir, Path):
             object.__setattr__(self, "state_dir", str(self.state_dir))
-        if isinstance(self.gossip, _NoAddress):
-            gossip = f"[::]:{GOSSIP_PORT}" if self.gossip_between_machines else _LOOPBACK
-            object.__setattr__(self, "gossip", gossip)
+        check_ordered("changes", self.changes)
         check_all(self, DECLARED)
+        self._normalise()
         if self.ephemeral or self.observer:
             self._make_ephemeral()
         check_none_missing(list(self._missing()))
@@ -399,21 +392,51 @@ class Settings:
         if self.listen:
             host, _ = split_address(self.listen)
             if not (self.certificate or self.insecure_http or is_loopback(host)):
-                _warn(
+                texts.warn_once(
                     f"listen is {self.listen}, which other machines can reach, but there is no"
                     " certificate, so tokens could be read on their way: give certificate and"
                     " certificate_key, or insecure_http if a proxy or the network encrypts the"
                     " connection"
                 )
         self._check_gossip()
-        texts = [self.zone, self.build, *self.labels, *self.labels.values()]
-        if any(text != text.encode(errors="replace").decode() for text in texts):
+        shown = [self.zone, self.build, *self.labels, *self.labels.values()]
+        if any(text != text.encode(errors="replace").decode() for text in shown):
             raise ConfigError("zone and labels are not valid text", hint="give them in UTF-8")
+
+    @classmethod
+    def from_env(cls, **defaults: Any) -> Self:
+        """Build settings from the environment variables, which mean the same as to an agent.
+
+        Each setting has a variable, such as `PEERUPGRADE_STORE`. The variables
+        `PEERUPGRADE_STORE_FILE` and `PEERUPGRADE_TOKEN_FILE` name files with those two secrets.
+
+        Args:
+            **defaults: The values of the settings that no variable gives.
+
+        Raises:
+            ConfigError: A setting is missing or invalid, or a file cannot be read.
+        """
+        given = sources.from_variables(DECLARED, sources.variables(DECLARED))
+        for name in ("store", "token"):
+            variable = sources.variable_name(name)
+            if path := texts.variable(f"{variable}_FILE"):
+                if name in given:
+                    raise ConfigError(
+                        f"{variable} and {variable}_FILE are alternatives",
+                        hint="give only one of them",
+                    )
+                given[name] = texts.read_value(path, f"{variable}_FILE")
+        chosen = defaults | given
+        if isinstance(chosen.get("name"), str):
+            chosen["name"] = chosen["name"].replace(sources.HOST, sources.host_name())
+        return cls(**chosen)
 
     @property
     def has_changes(self) -> bool:
         """True if the node uses named `changes` instead of version numbers, even an empty list."""
-        return not isinstance(self.changes, _NoChanges)
+        if self.changes is None:
+            return False
+        return bool(self.changes) or self.installed in ("", BEFORE_CHANGES)
 
     @property
     def shown_labels(self) -> dict[str, str]:
@@ -423,6 +446,22 @@ class Settings:
         upgrade.
         """
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
+
+    def _normalise(self) -> None:
+        """Give each field the one form that its copies have too."""
+        values: dict[str, object] = {
+            "join": tuple(self.join),
+            "lock_servers": tuple(self.lock_servers),
+        }
+        if not isinstance(self.labels, dict):
+            values["labels"] = dict(self.labels)
+        # Programs read `changes` as a tuple. None stays only where () would mean an empty list.
+        if self.changes is not None or self.installed not in ("", BEFORE_CHANGES):
+            values["changes"] = tuple(self.changes or ())
+        if self.gossip == _AUTO:
+            values["gossip"] = f"[::]:{GOSSIP_PORT}" if self.gossip_between_machines else _LOOPBACK
+        for name, value in values.items():
+            object.__setattr__(self, name, value)
 
     def _missing(self) -> Iterator[ConfigError]:
         """Yield an error for each missing setting, including those that other settings require."""
@@ -459,7 +498,6 @@ class Settings:
 
     def _check_versions(self) -> None:
         if self.has_changes:
-            object.__setattr__(self, "changes", tuple(self.changes))
             if self.version_list or self.version_scheme not in ("pep440", "list"):
                 raise ConfigError(
                     "changes are given together with version_scheme or version_list",
@@ -486,7 +524,7 @@ class Settings:
             "ephemeral": True,
             "lease_s": self.lease_s or _EPHEMERAL_LEASE_S,
         }
-        if isinstance(self.bake_s, _NoSeconds) and not self.observer:
+        if copysign(1, self.bake_s) < 0 and not self.observer:  # see _BAKE_NOT_GIVEN
             defaults["bake_s"] = _EPHEMERAL_BAKE_S
         if self.listen == _LOOPBACK and not self.token:
             defaults["listen"] = ""
@@ -526,10 +564,28 @@ class WorkerSettings(Settings):
 DECLARED = declarations(Settings)
 
 
-@cache
-def _warn(text: str) -> None:
-    """Log a warning only once, however often the settings are read."""
-    _log.warning(text)
+def ignored_variables(settings: Settings) -> str:
+    """Return a warning if a variable names a store or cluster that the settings leave at default.
+
+    Return "" otherwise. The warning has no values, because a URL may contain a password.
+    """
+    ignored = [
+        variable
+        for name, variable in (
+            ("store", "PEERUPGRADE_STORE"),
+            ("store", "PEERUPGRADE_STORE_FILE"),
+            ("cluster", "PEERUPGRADE_CLUSTER"),
+        )
+        if getattr(settings, name) == DECLARED[name].default
+        and texts.variable(variable) not in ("", DECLARED[name].default)
+    ]
+    if not ignored:
+        return ""
+    return (
+        f"This node ignores {' and '.join(ignored)}, because Settings(...) reads no variables. It"
+        " may form a cluster of its own, and open its gates while older nodes still run. Use"
+        " Settings.from_env(...) instead."
+    )
 
 
 def check_name(what: str, value: str) -> None:

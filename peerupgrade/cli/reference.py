@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from peerupgrade import errors
-from peerupgrade.agent.config.configuration import DECLARED, variable_name
+from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.openapi import document
 from peerupgrade.cli import _app
@@ -28,6 +28,7 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
 from peerupgrade.reading.declarations import Declaration, expected
+from peerupgrade.reading.sources import variable_name
 from peerupgrade.sim.checks.coverage import INVARIANTS
 from peerupgrade.wording.described import Described
 

@@ -81,6 +81,9 @@ class Declaration:
             if the setting were not given.
         hidden: Whether the value may contain a secret, and is therefore never shown.
         is_path: Whether the value is a path, or contains paths.
+        is_optional: Whether the setting is a list whose field is None unless it is given, so that
+            an empty list counts as given. Files and variables have no None, so `kind`, `plain` and
+            `default` describe only the list.
     """
 
     name: str
@@ -96,6 +99,7 @@ class Declaration:
     hidden: bool
     deprecated: str
     is_path: bool
+    is_optional: bool
     level: int
 
     @property
@@ -111,6 +115,8 @@ class Declaration:
         An empty value does not, unless the setting declares a meaning for it, because scripts often
         pass on variables that are unset.
         """
+        if self.is_optional:
+            return value != ""
         return bool(self.empty) or value not in ("", (), [], {})
 
     def deprecation(self, where: str) -> str:
@@ -134,6 +140,11 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
         default: Any = None if field.default is MISSING else field.default
         if field.default_factory is not MISSING:
             default = field.default_factory()
+        if isinstance(default, float):
+            default = default or 0.0  # a negative zero is shown as 0
+        if field.default is None:
+            listed, _ = get_args(plain[field.name])
+            kinds[field.name], plain[field.name], default = listed, listed, ()
         by_name[field.name] = Declaration(
             name=field.name,
             kind=kinds[field.name],
@@ -149,6 +160,7 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
             deprecated=extra["deprecated"],
             level=extra["level"],
             is_path=extra.get("path", False),
+            is_optional=field.default is None,
         )
     return by_name
 
@@ -168,6 +180,8 @@ def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
     """
     for name, declaration in declared.items():
         value = getattr(settings, name)
+        if value is None and declaration.is_optional:
+            continue
         if value is declaration.default and value is not None:
             continue  # most fields of most nodes
         check(name, value, declaration.kind, hidden=declaration.hidden)
@@ -202,6 +216,19 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
     if wanted.startswith("text") and not isinstance(value, str | None):
         wanted += ', in quotes, such as "1.10"'
     raise ConfigError(f"{what} is {given}", hint=f"give {wanted}")
+
+
+def check_ordered(what: str, names: object) -> None:
+    """Refuse a set where the order of the names matters.
+
+    Raises:
+        ConfigError: `names` is a set.
+    """
+    if isinstance(names, set | frozenset):
+        raise ConfigError(
+            f"{what} is a set, which has another order in each process",
+            hint='give a list, oldest first, such as ["titles", "cents"]',
+        )
 
 
 def expected(kind: Any) -> str:

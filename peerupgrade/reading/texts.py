@@ -36,7 +36,7 @@ _ITEM = re.compile(
     r"""[\s,;]*(?:((?:[^\s="',;]+=)?(?:"[^"]*"|'[^']*'))(?=[\s,;]|$)"""
     r"""|(\S+?)(?=\s|$|[,;][^\s="',;]+=["']))"""
 )
-_JSON = re.compile(r"[\[{]\s*[\"]")
+_JSON = re.compile(r"[\[{]\s*[\"\]}]")
 _QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"")
 _COMMENT = re.compile(r"\s#|^#(\s|$)")
 _COMMENT_OF_COMMAND = re.compile(r"\s#(\s|$)")  # others may be arguments, such as #operations
@@ -255,8 +255,10 @@ def _split_pairs(word: str) -> list[str]:
 def option_items(word: str) -> list[str]:
     """Split the value of a command-line option that takes a list into its items.
 
-    Quotes prevent the split, as in `KEY="a,b=c"`.
+    Quotes prevent the split, as in `KEY="a,b=c"`. The empty list is written `[]`.
     """
+    if word == "[]":
+        return []
     key, _, value = word.partition("=")
     if _QUOTED.fullmatch(value) and _NEXT_PAIR.search(value):
         return [f"{key}={value[1:-1]}"]

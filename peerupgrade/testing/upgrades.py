@@ -19,6 +19,7 @@ from peerupgrade.errors import (
     SuspendedError,
     UnavailableError,
 )
+from peerupgrade.reading.declarations import check_ordered
 from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
 from peerupgrade.testing.local_cluster import Cluster
@@ -100,6 +101,7 @@ def rolling(  # noqa: PLR0913 - all are keywords
         A test without parameters. A failure has notes: its seed, and the shortest sequence of
         events that still fails.
     """
+    check_ordered("changes", changes)
 
     def decorate(operation: Operation) -> Callable[[], None]:
         def test() -> None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import logging
 import os
 import re
-import socket
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -29,15 +28,22 @@ from peerupgrade.compat.names import SETTINGS as OLD_SETTINGS
 from peerupgrade.compat.names import rename_settings
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import texts
-from peerupgrade.reading.declarations import Declaration, check
 from peerupgrade.reading.missing import SeveralMissingError, check_none_missing
+from peerupgrade.reading.sources import (
+    HOST,
+    checked,
+    from_variables,
+    host_name,
+    pairs,
+    variable_name,
+    variables,
+)
 from peerupgrade.reading.toml_file import read_toml
 from peerupgrade.settings import Settings
 
 _log = logging.getLogger(__name__)
 
 DEFAULT_FILE = "peerupgrade.toml"
-HOST = "{host}"  # in `name`, so that one file serves all hosts
 _OF_THE_STORE = ("store", "cluster", "lock_servers", "lock_ttl_s", "min_replicas", "quarantine_s")
 # Groups of settings in the order of `--help`, the most used ones first.
 _GROUPS = (
@@ -156,6 +162,8 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
     _merge(chosen, _from_options(options))
     for name in ("store", "token"):
         _read_secret(chosen, name)
+    if chosen.get("changes") == () and _has_version_numbers(chosen):
+        del chosen["changes"]  # a file may spell out the empty default beside version numbers
     if "name" in chosen:
         chosen["name"] = chosen["name"].replace(HOST, host_name())
     return Configuration(
@@ -179,16 +187,16 @@ def read_store_settings(file: str | None = None) -> dict[str, Any]:
     return {name: chosen[name] for name in _OF_THE_STORE if name in chosen}
 
 
-def host_name() -> str:
-    """Return the name of this host without its domain."""
-    return socket.gethostname().partition(".")[0]
-
-
 def _from_file_and_environment(file: str | None) -> dict[str, Any]:
     chosen: dict[str, Any] = {}
     for source in (_from_file(file), _from_environment()):
         _merge(chosen, source)
     return chosen
+
+
+def _has_version_numbers(chosen: Mapping[str, Any]) -> bool:
+    sources = (*_VERSION_SOURCES, "steps")
+    return any(map(chosen.get, sources)) and chosen.get("installed") != settings.BEFORE_CHANGES
 
 
 def _read_secret(chosen: dict[str, Any], name: str) -> None:
@@ -266,7 +274,7 @@ def _from_file(file: str | None) -> dict[str, Any]:
     if isinstance(table.get("steps"), dict):
         table["steps"] = _step_words(table["steps"], f"steps in {path}")
     return {
-        name: _checked(DECLARED[name], value, f"{name} in {path}")
+        name: checked(DECLARED[name], value, f"{name} in {path}")
         for name, value in table.items()
         if DECLARED[name].is_given(value)
     }
@@ -288,27 +296,14 @@ def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
 
 def _from_environment() -> dict[str, Any]:
     """Read the settings from the `PEERUPGRADE_*` environment variables."""
-    names = map(variable_name, (*DECLARED, *OLD_SETTINGS))
-    environment = {name: texts.variable(name) for name in names if name in os.environ}
+    environment = variables((*DECLARED, *OLD_SETTINGS))
     _warn(rename_settings(environment, variable_name))
-    values = {}
-    for name, declared in DECLARED.items():
-        if declared.is_table:
-            continue
-        variable = variable_name(name)
-        text = environment.get(variable)
-        if text is None or not declared.is_given(text):
-            continue
-        value: Any = text
-        if get_origin(declared.plain) is tuple:
-            value = [texts.plain(item) for item in texts.items(text)]
-        # Commands contain spaces, so a list of them is quoted as in a shell.
-        elif get_origin(declared.plain) is Mapping:
-            is_quoted = name.endswith("_commands")
-            words = split_command(variable, text) if is_quoted else texts.items(text)
-            value = {key: texts.plain(word) for key, word in _pairs(words, variable).items()}
-        values[name] = _checked(declared, value, variable, strict=False)
-    return values
+    return from_variables(DECLARED, environment, _split_pairs)
+
+
+def _split_pairs(variable: str, text: str) -> Iterable[str]:
+    # Commands contain spaces, so a list of them is quoted as in a shell.
+    return split_command(variable, text) if variable.endswith("_COMMANDS") else texts.items(text)
 
 
 def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -321,8 +316,8 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
         if _has_items(name):
             given = tuple(item for word in value for item in texts.option_items(word))
         if kind is Mapping:
-            given = _pairs(given, option)
-        values[name] = _checked(DECLARED[name], given, option)
+            given = pairs(given, option)
+        values[name] = checked(DECLARED[name], given, option)
     return values
 
 
@@ -332,27 +327,6 @@ def _has_items(name: str) -> bool:
     A comma within a command separates nothing.
     """
     return get_origin(DECLARED[name].plain) in (tuple, Mapping) and not name.endswith("_commands")
-
-
-def _pairs(words: Iterable[str], where: str) -> dict[str, str]:
-    pairs = {}
-    for word in words:
-        key, equals, value = word.partition("=")
-        if not key or not equals:
-            raise ConfigError(f"{where} is {word!r}", hint="give KEY=VALUE")
-        pairs[key] = value
-    return pairs
-
-
-def _checked(declared: Declaration, value: object, where: str, *, strict: bool = True) -> Any:
-    if declared.deprecated:
-        _log.warning(declared.deprecation(where))
-    checked = check(where, value, declared.kind, hidden=declared.hidden, strict=strict)
-    if not declared.is_path:
-        return checked
-    if isinstance(checked, tuple):
-        return tuple(texts.whole_path(where, path) for path in checked)
-    return texts.whole_path(where, checked)
 
 
 # --- warnings -------------------------------------------------------------------------------------
@@ -400,8 +374,3 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
 
 def _option_name(setting: str) -> str:
     return f"--{setting.replace('_', '-')}"
-
-
-def variable_name(setting: str) -> str:
-    """Return the environment variable of a setting."""
-    return f"PEERUPGRADE_{setting.upper()}"

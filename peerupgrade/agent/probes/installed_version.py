@@ -10,6 +10,7 @@ from peerupgrade.agent.steps import ReadVersion
 from peerupgrade.agent.steps.packages import package_version
 from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.reading.texts import plain
+from peerupgrade.settings import BEFORE_CHANGES
 
 _COMMAND_TIMEOUT_S = 10.0
 
@@ -31,7 +32,7 @@ async def read_installed(configuration: Configuration, by_steps: ReadVersion | N
     elif given:
         text = given
     elif "changes" in configuration.node:
-        text = configuration.node["changes"][-1]
+        text = (BEFORE_CHANGES, *configuration.node["changes"])[-1]
     elif by_steps is not None:
         text = await _of_steps(by_steps)
     else:

@@ -20,12 +20,13 @@ from typing import Annotated, Any
 from cyclopts import Parameter
 
 from peerupgrade.agent.config.command_line import split_command
-from peerupgrade.agent.config.configuration import DECLARED, HOST, host_name
+from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.agent.config.hosts import PORTS_TO_OPEN, is_remote
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.declarations import check
+from peerupgrade.reading.sources import HOST, host_name
 
 _SERVICE_USER = "peerupgrade"
 _TABLES = (
