@@ -1,10 +1,14 @@
 """Waiting for a condition, instead of sleeping for a fixed time."""
 
 import asyncio
+import os
 import time
 
+# A busy machine is slow, so waits are long. Set the variable to see an expected failure sooner.
+WAIT_S = float(os.environ.get("TESTS_WAIT_S", "120"))
 
-def wait_until(condition, timeout_s=120.0):
+
+def wait_until(condition, timeout_s=WAIT_S):
     """Wait until a condition holds, without an event loop."""
     deadline_s = time.monotonic() + timeout_s
     while not condition():
@@ -12,14 +16,14 @@ def wait_until(condition, timeout_s=120.0):
         time.sleep(0.02)
 
 
-async def until(condition, timeout_s=120):
+async def until(condition, timeout_s=WAIT_S):
     """Wait until a condition holds."""
     async with asyncio.timeout(timeout_s):
         while not condition():
             await asyncio.sleep(0.005)
 
 
-async def eventually(ask, timeout_s=120, interval_s=0.2):
+async def eventually(ask, timeout_s=WAIT_S, interval_s=0.2):
     """Call a coroutine function until it returns something true, and return that."""
     async with asyncio.timeout(timeout_s):
         while not (found := await ask()):
@@ -27,6 +31,6 @@ async def eventually(ask, timeout_s=120, interval_s=0.2):
         return found
 
 
-async def until_in_thread(condition, timeout_s=120.0):
+async def until_in_thread(condition, timeout_s=WAIT_S):
     """Wait until a condition holds that blocks while it is evaluated."""
     await eventually(lambda: asyncio.to_thread(condition), timeout_s)

@@ -1,0 +1,11 @@
+"""The Celery application of the guide, with one more task."""
+
+from celery_app import app, price
+from upgrades import node
+from work import work
+
+
+@app.task
+@node.guard_sync()
+def job(action, key):
+    work(action, key, price=price)
