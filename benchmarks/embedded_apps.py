@@ -1,6 +1,6 @@
 """The applications of the benchmark `embedding`, each with and without a node.
 
-    python -m benchmarks.embedded_apps asgi|aiohttp PORT [STORE STATE_DIR]
+    python -P benchmarks/embedded_apps.py asgi|aiohttp PORT [STORE STATE_DIR]
 
 Without a store, the application has no node and does not import peerupgrade. This module imports
 nothing else of the benchmarks, so that a process loads only what an application would.
@@ -31,12 +31,6 @@ def make_node(name: str, store: str, state_dir: str) -> Node:
     )
 
 
-def loaded() -> dict[str, list[str]]:
-    """Return the files of peerupgrade that this process has imported."""
-    ours = [module for name, module in sys.modules.copy().items() if name.startswith("peerupgrade")]
-    return {"files": [module.__file__ for module in ours if module.__file__]}
-
-
 def asgi(node: Node | None) -> FastAPI:
     """Make a FastAPI application whose one real route asks a gate."""
     from fastapi import FastAPI
@@ -47,7 +41,6 @@ def asgi(node: Node | None) -> FastAPI:
     async def note() -> dict[str, bool]:
         return {"titles": node is None or node.is_active(VERSION)}
 
-    app.get("/loaded")(loaded)
     if node is not None:
         from peerupgrade.integrations.asgi import NodeMiddleware
 
@@ -62,11 +55,8 @@ def aiohttp(node: Node | None) -> web.Application:
     async def note(_: web.Request) -> web.Response:
         return web.json_response({"titles": node is None or node.is_active(VERSION)})
 
-    async def files(_: web.Request) -> web.Response:
-        return web.json_response(loaded())
-
     app = web.Application()
-    app.add_routes([web.get("/", note), web.get("/loaded", files)])
+    app.add_routes([web.get("/", note)])
     if node is not None:
         from peerupgrade.integrations.aiohttp import add_node
 
