@@ -10,6 +10,11 @@ async def until_replicated(primary_url):
     A replica says that its link is up before the primary counts it, and sends it further writes.
     """
     async with operator_client(primary_url) as raw:
-        await raw.set("replicated", "")
-        await raw.delete("replicated")
-        await eventually(lambda: raw.wait(1, 100), interval_s=0)
+
+        async def confirmed():
+            # Redis 7.0 may send a new replica nothing until the next write, or its ping after 10 s.
+            await raw.set("replicated", "")
+            await raw.delete("replicated")
+            return await raw.wait(1, 100)
+
+        await eventually(confirmed, interval_s=0)
