@@ -126,6 +126,7 @@ def test_the_demo_fails_with_a_release_that_ignores_the_acting_version(start):
     assert not any(is_alive(pid) for pid in said["pids"])
 
 
+@pytest.mark.trial
 def test_the_demo_fails_immediately_when_a_node_dies(start):
     demo = start("--json")
     wait_until(lambda: is_up(demo))
@@ -150,6 +151,7 @@ def test_ctrl_c_ends_every_process(start, tmp_path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere no signal tells a child")
+@pytest.mark.trial
 def test_a_killed_demo_leaves_no_process(start):
     demo = start()
     wait_until(lambda: is_up(demo))
@@ -159,6 +161,7 @@ def test_a_killed_demo_leaves_no_process(start):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="run_listen needs Linux")
+@pytest.mark.trial
 def test_a_single_node_is_upgraded_without_a_failed_request(start):
     said = outcome(start("--json", nodes=1), 0)
     assert said["operating"] == {"n1": "2.0"}

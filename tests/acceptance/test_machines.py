@@ -17,8 +17,6 @@ from tests.guide.blocks import blocks
 from tests.support.hosts import ROUTER, Host, can_make_hosts
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.trial(ci=True)
-
 STORE = f"redis://:password@{ROUTER}:6379"
 NAMES = ("n1", "n2", "n3")
 
@@ -101,7 +99,14 @@ def machines(tmp_path_factory):
         print(log.name, log.read_text(), sep="\n")
 
 
-@pytest.mark.parametrize("network", ["default settings", "gossip", "UDP blocked"])
+@pytest.mark.parametrize(
+    "network",
+    [
+        pytest.param("default settings", marks=pytest.mark.trial(ci=True)),
+        pytest.param("gossip", marks=pytest.mark.trial),
+        pytest.param("UDP blocked", marks=pytest.mark.trial),
+    ],
+)
 def test_an_upgrade_fails_no_request_and_a_dead_host_spends_the_budget(machines, network):
     n1, router = machines.hosts["n1"], machines.router
     if network == "UDP blocked":

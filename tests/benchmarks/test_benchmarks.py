@@ -46,8 +46,12 @@ SMALL = ["--nodes", "3", "--trials", "2"]
 @pytest.mark.parametrize(
     ("name", "options"),
     [
-        ("convergence", ["--nodes", "3,21", "--trials", "2", "--processes", "2"]),
-        ("convergence_without_store", SMALL),
+        pytest.param(
+            "convergence",
+            ["--nodes", "3,21", "--trials", "2", "--processes", "2"],
+            marks=pytest.mark.trial,
+        ),
+        pytest.param("convergence_without_store", SMALL, marks=pytest.mark.trial),
         pytest.param("failover", ["--trials", "1"], marks=pytest.mark.trial),
         ("join", SMALL),
         pytest.param("no_pause", ["--trials", "1"], marks=pytest.mark.trial),
@@ -57,8 +61,8 @@ SMALL = ["--nodes", "3", "--trials", "2"]
             ["--nodes", "4,8", "--trials", "1", "--scale", "0.02"],
             marks=pytest.mark.trial,
         ),
-        ("soak", ["--nodes", "3", "--scale", "0.003"]),
-        ("startup", ["--trials", "2"]),
+        pytest.param("soak", ["--nodes", "3", "--scale", "0.003"], marks=pytest.mark.trial),
+        pytest.param("startup", ["--trials", "2"], marks=pytest.mark.trial),
     ],
 )
 def test_cluster_benchmarks_run_at_a_small_size(tmp_path, capsys, name, options):
@@ -122,12 +126,12 @@ MEASURED = {
     ("name", "options"),
     [
         ("collections", ["--scale", "0.02"]),
-        ("embedding", ["--scale", "0.01", "--trials", "1"]),
+        pytest.param("embedding", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
         ("gossip_packets", ["--scale", "0.01"]),
-        ("migration", ["--scale", "0.002"]),
-        ("partitions", ["--scale", "0.01", "--trials", "1"]),
+        pytest.param("migration", ["--scale", "0.002"], marks=pytest.mark.trial),
+        pytest.param("partitions", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
         ("plan", ["--scale", "0.1"]),
-        ("scale", ["--nodes", "10,50", "--scale", "0.1"]),
+        pytest.param("scale", ["--nodes", "10,50", "--scale", "0.1"], marks=pytest.mark.trial),
         ("simulator", ["--scale", "0.01"]),
     ],
 )
@@ -189,6 +193,7 @@ def test_an_invalid_size_is_refused(argv, capsys):
 
 
 @pytest.mark.asyncio
+@pytest.mark.trial
 async def test_gossip_is_measured_between_real_processes():
     async with our_cluster(3) as workers:
         assert [len(worker.names) for worker in workers] == [1, 1, 1]

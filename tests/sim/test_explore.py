@@ -109,6 +109,7 @@ TEETH = [
 
 
 @pytest.mark.parametrize(("rule", "world", "invariant", "moves"), TEETH)
+@pytest.mark.trial
 def test_the_search_finds_a_missing_guard_by_the_shortest_path(rule, world, invariant, moves):
     with processes() as pool:
         found = pool.submit(noticing_exploration, rule, world).result()

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.guide import programs
 
 PROGRAM = Path(__file__).parent / "user_project.py"
@@ -16,6 +18,7 @@ PROGRAM = Path(__file__).parent / "user_project.py"
 _UNTYPED = ("django", "celery", "import Redis", "monkeypatch", "TestClient")
 
 
+@pytest.mark.trial
 def test_pyright(tmp_path):
     """The checker is basedpyright, which brings everything that pyright would download."""
     settings = {

@@ -34,6 +34,7 @@ def show(node, loop, report, name):
     return f"#name:text-is('{name}')"
 
 
+@pytest.mark.trial
 def test_the_patched_page_equals_a_fresh_one_after_every_change_of_a_rollout(open_page, reports):
     assert {"soaking", "step_failed"} <= {one.code for each in reports for one in each.blockers}
     node = Replay(reports[0])

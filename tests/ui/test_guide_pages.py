@@ -18,6 +18,7 @@ def url():
         yield address
 
 
+@pytest.mark.trial
 def test_no_page_cuts_a_line(open_page, url):
     page, cut = open_page(f"{url}/guide"), {}
     for topic in topics():

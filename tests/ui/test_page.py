@@ -291,6 +291,7 @@ def test_the_page_is_small_and_may_load_nothing_else(url):
     assert "unsafe" not in policy
 
 
+@pytest.mark.trial
 def test_a_page_that_stays_open_does_not_grow(open_page, node, url):
     def used_after(changes):
         page = open_page(f"{url}/ui")
