@@ -55,11 +55,11 @@ from peerupgrade.core.planning.downgrade_plan import DowngradePlan, plan_downgra
 from peerupgrade.core.planning.expected_blockers import command_fails
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.raising.bake import EndBake
 from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
+from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError

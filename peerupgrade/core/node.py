@@ -348,7 +348,8 @@ class NodeCore:
                 return self.membership.set_away(now, away)
             case Resign():
                 return self.mastership.hand_over(now)
-            case Stop(leave):
+            case Stop(leave, has_failed):
+                self.membership.registration.has_failed |= has_failed
                 return self.mastership.hand_over(now) + self.membership.stop(now, leave)
             case _:
                 assert_never(event)

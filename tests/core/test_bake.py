@@ -8,8 +8,8 @@ from peerupgrade.core.membership.reports import reported_health
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
-from peerupgrade.core.raising.bake import EndBake, end_bake
 from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace

@@ -385,7 +385,7 @@ def test_the_bake_time_begins_when_all_members_are_upgraded():
     (_, told) = find_blockers(shown, NOW_MS)
     assert (told.since_ms, told.remedy.split("; or: ")[1]) == (
         NOW_MS - 400,
-        "peerupgrade upgrade change --bake 0s",
+        "peerupgrade bake end",
     )
     assert rollout_decision(shown, NOW_MS + 100, ()).kind is DecisionKind.ROLLOUT_ENDED
     again = view(brought("a", joined_at_ms=NOW_MS), rollout=bakes)

@@ -17,7 +17,7 @@ import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, get_args
+from typing import Any, TypeVar, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -54,6 +54,7 @@ from peerupgrade.core.messages.replies import (
     View,
 )
 from peerupgrade.core.messages.requests import (
+    Admit,
     Audit,
     Claim,
     Commit,
@@ -62,6 +63,7 @@ from peerupgrade.core.messages.requests import (
     Fence,
     FindSeeds,
     Init,
+    Leave,
     ReadRecord,
     ReadSnapshot,
     ReleaseHold,
@@ -80,7 +82,7 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.levels import level_with
-from peerupgrade.core.model.member import Member, MembershipState, Tombstone
+from peerupgrade.core.model.member import Crash, Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
@@ -98,6 +100,7 @@ from peerupgrade.wire import (
 )
 from peerupgrade.wire.record_changes import mark_of, rollout_change, with_known
 
+_T = TypeVar("_T")
 _log = logging.getLogger("peerupgrade")
 
 _DATA_REQUESTS = (Audit, Resolve)  # `RedisData` has the others about shared data
@@ -119,9 +122,14 @@ _NAMES: Mapping[type[Request], str] = {
     for kind in (*get_args(ControlRequest), *_DATA_REQUESTS)
 }
 _DOING = {kind: name.replace("_", " ") for kind, name in _NAMES.items()}
-_DATA_PARTS = dict.fromkeys((*_DATA_REQUESTS, ReadSnapshot), ("_data",))
+_PARTS: Mapping[type[Request], tuple[str, ...]] = {
+    **dict.fromkeys((*_DATA_REQUESTS, ReadSnapshot), ("_data",)),
+    Admit: ("_crashes",),
+    Leave: ("_crashes",),
+    Exclude: ("_crashes",),
+}
 _SCRIPTS = {
-    kind: Script("_clock", "_server", "_prelude", *_DATA_PARTS.get(kind, ()), name)
+    kind: Script("_clock", "_server", "_prelude", *_PARTS.get(kind, ()), name)
     for kind, name in _NAMES.items()
 } | {Report: Script("_clock", "_server", "_few", "_prelude", "report")}
 _IN_PARTITION: Mapping[type[Request], Script] = {
@@ -540,12 +548,19 @@ def _snapshot(
             for name, about, parked, skipped in zip(*[iter(collections)] * 4, strict=True)
         },
         steps={key: hook_from_fields(_decode(text)) for key, text in _map(steps).items()},
-        refused_commit=_refused_commit(fields.get("_refused_commit", "")),
+        refused_commit=_noted(fields, "_refused_commit", RefusedCommit),
+        crashes=_noted(fields, "_crashes", tuple[Crash, ...]) or (),
+        bake_due_ms=_number(fields, "_bake_due_ms"),
     )
 
 
-def _refused_commit(text: str) -> RefusedCommit | None:
-    return msgspec.convert(_decode(text), RefusedCommit, strict=False) if text else None
+def _noted(fields: Mapping[str, str], name: str, kind: type[_T]) -> _T | None:
+    """Decode a note that the scripts keep beside the cluster record; None if there is none."""
+    text = fields.get(name)
+    try:
+        return msgspec.json.decode(text, type=kind, strict=False) if text else None
+    except msgspec.MsgspecError as error:
+        raise DataError(f"field {name!r} of the record is {text!r:.200}", hint=_HINT) from error
 
 
 def _collection(

@@ -45,7 +45,11 @@ from peerupgrade.core.rollout.members import (
 from peerupgrade.core.rollout.order import next_candidate, should_hand_over
 from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_names
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
-from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
+from peerupgrade.core.rollout.timing import (
+    may_begin_at_ms,
+    running_bake,
+    soaks_until_ms,
+)
 from peerupgrade.core.rollout.turns import drain_waits, is_stopped, turn_progress
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
@@ -88,9 +92,9 @@ def rollout_blockers(
         if rollout.phase.is_careful:
             yield from _unhealthy(snapshot, rollout, liveness)
         yield from _unreachable_after(snapshot, rollout, liveness)
-        bake_ms = bakes_until_ms(snapshot)
-        if not left and now_ms < bake_ms:
-            yield reasons.baking(rollout, bake_ms, now_ms)
+        bake = None if left else running_bake(snapshot)
+        if bake is not None and bake is not record.bake and now_ms < bake.ends_at_ms:
+            yield reasons.baking(rollout, bake.ends_at_ms, now_ms)  # else `bake_time` explains it
         until_ms = probation_ends_at_ms(record)
         if record.probation is not None and until_ms:
             yield reasons.on_probation(record.probation, until_ms, now_ms)

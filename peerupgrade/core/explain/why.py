@@ -22,10 +22,15 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.reasons.cluster_reasons import commit_refused, frozen, no_serving_member
+from peerupgrade.core.reasons.cluster_reasons import (
+    bake_time,
+    commit_refused,
+    frozen,
+    no_serving_member,
+)
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import contracted_early, program_unhealthy, suspended
-from peerupgrade.core.reasons.rollout_reasons import may_need_action, under_way
+from peerupgrade.core.reasons.rollout_reasons import baking, may_need_action, under_way
 from peerupgrade.core.rollout.members import unfinished_names
 
 _PASSES_WITHIN_MS = 10_000
@@ -59,6 +64,8 @@ def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIV
     def is_covered(blocker: Blocker) -> bool:
         if blocker.code is program_unhealthy.code:
             return blocker.subject in unhealthy or blocker.subject in handled
+        if blocker.code is bake_time.code:
+            return any(other.code is baking.code for other in shown)
         if blocker.code is frozen.code and not rollout.kind.obeys_freezes:
             return True
         # A freeze, for example, is known to both.

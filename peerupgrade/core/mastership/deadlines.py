@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
-from peerupgrade.core.raising.bake import bake_passes_at_ms
+from peerupgrade.core.raising.bake import bake_deadlines_ms
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
@@ -29,9 +29,8 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     moments += exclusion_times_ms(snapshot, since_ms)
     if record is not None and record.hold is not None:
         moments.append(record.hold.until_ms)
-    if record is not None and record.bake is not None:
-        moments.append(bake_passes_at_ms(record.bake, since_ms))
     if record is not None:
+        moments += bake_deadlines_ms(snapshot, record, since_ms)
         moments += [freeze.ends_at_ms for freeze in record.freezes]
     if has_rollout(snapshot):
         record = snapshot.record

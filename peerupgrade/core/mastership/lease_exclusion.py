@@ -11,9 +11,10 @@ be only half installed. Excluding one would also let a rollout take down another
 (R29). A rollout of a release that kills agents could then take down one member after another (S15).
 So an operator decides, and is told that the lease has ended.
 
-No member is excluded before the current master has been in office for the length of that member's
-lease. After an outage of the store, or a jump of its clock, all leases have ended, and each member
-must have time to renew its own.
+After an outage of the store, or a jump of its clock, all leases have ended, and each member must
+have time to renew its own. So a new master first waits for the length of that member's lease. Only
+the first master after the end of a lease does so: where workers are recycled, none may stay in
+office for that long.
 """
 
 from __future__ import annotations
@@ -70,7 +71,9 @@ def _due(snapshot: Snapshot, since_ms: int) -> Iterator[tuple[Member, int]]:
             and member.membership is not MembershipState.AWAY
             and member.id != master
         ):
-            yield member, max(member.lease_until_ms, since_ms + member.lease_ms)  # mutant: R7b
+            was_missed = member.missed_at_ms >= member.lease_until_ms  # mutant: R7 masters
+            from_ms = min(since_ms, member.missed_at_ms) if was_missed else since_ms
+            yield member, max(member.lease_until_ms, from_ms + member.lease_ms)  # mutant: R7b
 
 
 def with_renewed_lease(snapshot: Snapshot, name: str, lease_until_ms: int) -> Snapshot:

@@ -96,6 +96,7 @@ class Registration:
             request is not repeated until the record changes.
         reported: The node's state as the store last accepted it.
         renew: Whether to send a report even if nothing has changed.
+        has_failed: Whether the node stops because its application has failed.
     """
 
     registered: bool = False
@@ -106,6 +107,7 @@ class Registration:
     refused_at: RecordMark = NO_MARK
     reported: Reported = _NOTHING_REPORTED
     renew: bool = False
+    has_failed: bool = False
 
     def end(self) -> None:
         """Note that the node is no longer registered, so that it will ask to join again."""
@@ -236,7 +238,8 @@ class Registration:
             return None
         incarnation = facts.saved.incarnation
         if leave:
-            return Leave(facts.config.id, incarnation, generation, facts.config.linger_ms)
+            config = facts.config
+            return Leave(config.id, incarnation, generation, config.linger_ms, self.has_failed)
         away = replace(self.reported, membership=MembershipState.AWAY)
         return make_report(facts.config, incarnation, generation, away, number)
 

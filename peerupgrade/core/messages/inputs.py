@@ -262,10 +262,11 @@ class Stop(Struct, frozen=True):
     """The command to stop the node.
 
     With `leave`, it leaves the cluster. Otherwise it stays a member that is out of service
-    ("away").
+    ("away"). `has_failed` says that its application has failed, so that leaving counts as a crash.
     """
 
     leave: bool
+    has_failed: bool = False
 
 
 Input: TypeAlias = (

@@ -16,7 +16,7 @@ from msgspec import Struct
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import Health, Member, MembershipState
-from peerupgrade.core.model.record import Bake, ClusterRecord, Downgrade, Repartition
+from peerupgrade.core.model.record import Bake, ClusterRecord, Downgrade, LevelBake, Repartition
 from peerupgrade.core.model.rollout import Rollout, TurnProgress
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
@@ -148,6 +148,7 @@ class Leave(Struct, frozen=True):
     incarnation: int
     generation: str
     linger_ms: int = 0
+    has_failed: bool = False  # whether its application has failed, which counts as a crash (R58)
 
 
 class Exclude(Struct, frozen=True):
@@ -248,10 +249,12 @@ class SetBake(Struct, frozen=True):
     """
 
     revision: int
-    bake: Bake
+    bake: Bake | None
     kind: str
     by: str
     reason: str
+    rollout: Rollout | None = None  # the rollout in progress, without a bake time of its own
+    level_bake: LevelBake | None = None
 
 
 class SetRepartition(Struct, frozen=True):

@@ -111,6 +111,10 @@ class Member(Struct, frozen=True):
     # The longest time between two of its reports; 0 for an older release, which does not check in.
     check_in_ms: Annotated[int, levels.ANY] = 0
     checked_in_at_ms: Annotated[int, levels.ANY] = 0
+    # When the first master took office after the end of its lease. A renewal outdates this time.
+    missed_at_ms: Annotated[int, levels.ANY] = 0
+    # Whether this process has lost its lease before and come back, as a frozen container does.
+    has_woken: Annotated[bool, levels.ANY] = False
 
     @property
     def seen_at_ms(self) -> int:
@@ -154,6 +158,30 @@ class Member(Struct, frozen=True):
     def has_lease_ended(self, now_ms: int) -> bool:
         """True once the member's lease has expired; `now_ms` is on the store's clock."""
         return self.lease_ms > 0 and now_ms >= self.lease_until_ms
+
+
+class Crash(Struct, frozen=True):
+    """A member that has vanished without leaving, or has left because its application failed.
+
+    Attributes:
+        joined_at_ms, seen_at_ms: Its admission, and its last sign of life.
+        at_ms: When the crash could first be noticed.
+    """
+
+    id: str
+    installed: Version
+    joined_at_ms: int
+    seen_at_ms: int
+    at_ms: int
+
+
+def crash_of(member: Member, now_ms: int) -> Crash | None:
+    """Describe the sudden end of a member; None if it says nothing about its release (R58)."""
+    # mutant: R58 frozen
+    if not member.bake_ms or member.has_woken or member.membership is not MembershipState.SERVING:
+        return None
+    at_ms = member.lease_until_ms if member.has_lease_ended(now_ms) else now_ms
+    return Crash(member.id, member.installed, member.joined_at_ms, member.seen_at_ms, at_ms)
 
 
 _ROLLOUT = "rollout "

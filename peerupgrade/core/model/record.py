@@ -25,11 +25,20 @@ from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
 
 
+class Setback(Struct, frozen=True):
+    """Why and when the bake time last started over, and how often it has since the last raise."""
+
+    reason: str
+    at_ms: int
+    times: int
+
+
 class UpgradeInProgress(Struct, frozen=True):
     """An upgrade that has begun, because a member has a release above the acting version."""
 
     before: str  # the acting version at its start
     started_at_ms: int
+    setback: Annotated[Setback | None, levels.ANY] = None
 
 
 class CompletedUpgrade(Struct, frozen=True):
@@ -93,11 +102,31 @@ class Bake(Struct, frozen=True):
 
     Until it is over, the acting version does not rise, so the older release can still return.
     `core/raising/bake.py` has the rules.
+
+    Attributes:
+        later: Newer versions that all members have by now, each with the start of its own time.
+            An older master drops them, and begins the time of the newest again.
+        was_ended: Whether an operator has ended it, which crashes do not undo.
     """
 
     version: Version
     began_at_ms: int
     ends_at_ms: int
+    is_over: bool = False
+    later: Annotated[tuple[tuple[Version, int], ...], levels.ANY] = ()
+    was_ended: Annotated[bool, levels.ANY] = False
+
+    @property
+    def starts(self) -> tuple[tuple[Version, int], ...]:
+        """All waiting versions, oldest first, each with the start of its bake time."""
+        return ((self.version, self.began_at_ms), *self.later)
+
+
+class LevelBake(Struct, frozen=True):
+    """The bake time of a protocol level, in which an update of peerupgrade can be rolled back."""
+
+    level: int
+    began_at_ms: int
     is_over: bool = False
 
 
@@ -174,6 +203,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     # to forget excluded writers; see `reference_model/store/fence.py`.
     exclusion: tuple[int, int] = (0, 0)
     bake: Annotated[Bake | None, levels.BAKE_TIME] = None
+    level_bake: Annotated[LevelBake | None, levels.ANY] = None
 
     @property
     def era(self) -> int:

@@ -38,12 +38,13 @@ from peerupgrade.core.model.record import (
     ClusterRecord,
     CompletedUpgrade,
     FormedRecord,
+    Setback,
     UpgradeInProgress,
 )
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.bake import due_bake
+from peerupgrade.core.raising.bake import bake_after_raise, due_bake, due_level_bake, proven_version
 from peerupgrade.core.raising.blockers import (
     conversion_blockers,
     forming_blockers,
@@ -83,8 +84,11 @@ class DecisionKind(Described):
     HOLD_ENDED = "hold ended", "The time of a hold is over."
     BEGAN = "upgrade began", "A member has a newer version than the cluster acts at."
     WITHDRAWN = "upgrade withdrawn", "No member has the newer version any longer."
-    BAKE_BEGAN = "bake began", "All members have the next version, and its bake time runs."
-    BAKED = "baked", "The bake time is over; the acting version will rise."
+    BAKE_BEGAN = (
+        "bake began",
+        "All members have the next version or protocol level, and its bake time runs.",
+    )
+    BAKED = "baked", "The bake time is over; the version or the level will rise."
     BAKE_VOID = "bake void", "An older release has joined, or a program is unhealthy."
     FLOOR = "floor", "Older nodes are no longer admitted, because the acting version will rise."
     FLOOR_WITHDRAWN = "floor withdrawn", "The raise was given up, for example because of a hold."
@@ -236,13 +240,30 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
 def _track_bake(
     snapshot: FormedSnapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    bake = due_bake(snapshot, now_ms, knowledge.since_ms)
+    bake, why = due_bake(snapshot, now_ms, knowledge.since_ms)
     if bake == record.bake:
+        return _track_level_bake(snapshot, record, now_ms)
+    kind, upgrade = DecisionKind.BAKE_VOID, record.upgrade
+    if bake is not None:
+        was_over = record.bake is not None and record.bake.is_over
+        has_passed = bake.is_over and not (was_over and bake.later)
+        kind = DecisionKind.BAKED if has_passed else DecisionKind.BAKE_BEGAN
+    if why and upgrade is not None:
+        times = upgrade.setback.times if upgrade.setback is not None else 0
+        upgrade = replace(upgrade, setback=Setback(why, now_ms, times + 1))
+    return Decision(kind, replace(record, bake=bake, upgrade=upgrade), why or _inputs(snapshot))
+
+
+def _track_level_bake(
+    snapshot: FormedSnapshot, record: ClusterRecord, now_ms: int
+) -> Decision | None:
+    bake = due_level_bake(snapshot, now_ms)
+    if bake == record.level_bake:
         return None
     kind = DecisionKind.BAKE_VOID
     if bake is not None:
         kind = DecisionKind.BAKED if bake.is_over else DecisionKind.BAKE_BEGAN
-    return Decision(kind, replace(record, bake=bake), _inputs(snapshot))
+    return Decision(kind, replace(record, level_bake=bake), "for the next protocol level")
 
 
 def _continue_downgrade(
@@ -304,8 +325,8 @@ def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     Any progress that the lost writes may have made invalid is reset. An example is a running bake
     time, the wait before the acting version rises.
     """
-    if record.bake is not None:  # R50: it may have lost a member with an older release
-        record = replace(record, bake=None)
+    # The store may have lost a member with an older release (R50).
+    record = replace(record, bake=None, level_bake=None)
     # mutant: R13v
     if not has_settled(snapshot):  # R13: a member that was cut off during the raise has attached
         record = replace(record, settled_revision=0)
@@ -348,9 +369,9 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
     level = next_level(snapshot)
     if level is None:
         return None
-    return Decision(
-        DecisionKind.LEVEL_RAISED, replace(record, level=level), f"every member speaks {level}"
-    )
+    bake = record.level_bake
+    raised = replace(record, level=level, level_bake=bake if bake and bake.level > level else None)
+    return Decision(DecisionKind.LEVEL_RAISED, raised, f"every member speaks {level}")
 
 
 def _continue_raise(
@@ -359,11 +380,13 @@ def _continue_raise(
     """Return the master's next step in an announced rise of the acting version.
 
     The step gives the rise up if an operator's hold, a period without upgrades or a rollout forbids
-    it, if a member has an older release, or if a newer one has superseded it. The result is None
-    while the master must wait.
+    it, if a member has an older release, if a newer one has superseded it, or if its bake time has
+    started over. The result is None while the master must wait.
     """
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
+    if record.bake is not None and record.downgraded_from is None:
+        is_held |= not record.bake.is_over  # mutant: R58 floor
     if lowest is None or lowest < target or is_held or _is_superseded(record, lowest):
         return _withdraw_floor(snapshot, record)
     if is_raise_blocked(snapshot, now_ms):
@@ -380,7 +403,13 @@ def _continue_raise(
         return Decision(DecisionKind.PREPARED, replace(record, prepared=target))
     record = with_announced_hooks(record, snapshot)  # members may have joined since
     raised = replace(
-        record, acting=target, prepared=target, probation=None, bake=None, downgraded_from=None
+        record,
+        acting=target,
+        prepared=target,
+        probation=None,
+        bake=bake_after_raise(snapshot, record),
+        upgrade=record.upgrade and replace(record.upgrade, setback=None),
+        downgraded_from=None,
     )
     return Decision(
         DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
@@ -393,7 +422,7 @@ def _is_superseded(record: FormedRecord, lowest: Version) -> bool:
     Those hooks may never succeed, and the newer release may be their fix. The cluster then rises
     straight to `lowest`, the oldest installed version, with the hooks that the members have now.
     """
-    if lowest <= record.floor or record.prepared == record.floor:
+    if proven_version(record, lowest) <= record.floor or record.prepared == record.floor:
         return False
     has_hooks = any(phase == HookPhase.BEFORE for phase, _ in record.announced_steps)
     return has_hooks and record.downgraded_from is None  # else the next floor would be the same

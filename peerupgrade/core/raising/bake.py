@@ -1,16 +1,21 @@
 """The bake time: the acting version rises only after all members have had the release for a while.
 
 Theory of operation: until the acting version rises, a platform can bring the previous release back
-without asking anybody. Members ask for that time with `bake_s`, and the longest one applies (R50).
-The master keeps its state in the record, so that it outlives masters and all other members:
+without asking anybody. Members ask for that time with `bake_s`, a rollout with `--bake`, and the
+longest one applies (R50). The master keeps its state in the record, so that it outlives masters and
+all other members:
 
-    begins   when every member has the newer version, and all programs are healthy
-    is void  when an older release joins, a program turns unhealthy, or the store may have lost the
-             registration of a member. It then begins again
-    is over  after its time, or by an operator's command
+    begins       for each version, when every member has it and all programs are healthy
+    is void      when an older release joins, a program turns unhealthy, or the store may have lost
+                 the registration of a member
+    starts over  when the release keeps crashing (R58); see `crash_loops`
+    is over      after its time, or by an operator's command
 
-Members that join or leave with the same release do not affect it. Otherwise a service that is
-scaled every few minutes would never finish an upgrade.
+Members that join or leave with the same or a newer release do not affect it. Otherwise a service
+that is scaled or deployed every few minutes would never finish an upgrade.
+
+A rollout stays open during the bake time, so that it can roll back. The time that it asks for is
+part of the rollout, because masters of all releases look for it there; see `rollout.timing`.
 
 A silent node with an older release keeps the bake time from beginning until it is excluded. So the
 acting version rises no sooner than one bake time after that exclusion.
@@ -25,93 +30,198 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import attrgetter
 
-from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.messages.requests import SetBake
-from peerupgrade.core.model import groups
-from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model import groups, levels
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
     Member,
     MembershipState,
 )
 from peerupgrade.core.model.notes import HealthWait
-from peerupgrade.core.model.record import Bake
-from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.record import Bake, ClusterRecord, FormedRecord, LevelBake
+from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.crash_loops import repeated_crash
 from peerupgrade.core.reasons.cluster_reasons import bake_time
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.errors import RefusedError
 
 # A release that was rolled back during an outage of the store needs a moment to join after it.
 _GRACE_MS = 10_000
+_WAITING_MAX = 32  # versions with a time of their own; they are in the cluster record
 _bake_ms = attrgetter("bake_ms")
+_highest_level = attrgetter("highest_level")
 
 
-def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> Bake | None:
-    """Return the bake time that the cluster record should have now; None if there is none.
+def bake_ms(snapshot: Snapshot, strategy: Strategy | None = None) -> int:
+    """Return the length of the bake time: the longest that a member or `strategy` asks for."""
+    of_members = max(groups.grouped(snapshot, _bake_ms), default=0)
+    return max(of_members, strategy.bake_ms if strategy is not None else 0)
 
-    A bake time is how long all members must run a release before the acting version rises.
 
-    `now_ms` is the time on the store's clock, and `since_ms` is when this master first read the
-    store.
+def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake | None, str]:
+    """Return the bake time that the cluster record should have now, and why it starts over.
+
+    The reason is "" unless a running time is lost. `now_ms` is the time on the store's clock, and
+    `since_ms` is when this master first read the store.
     """
     record, target = snapshot.record, _baked_version(snapshot)
-    if record.is_raising:
-        return record.bake
-    if target is None or groups.names_where(snapshot, _is_unhealthy):  # mutant: R50 unhealthy
+    bake, duration_ms = record.bake, bake_ms(snapshot)
+    if bake is not None and bake.version <= record.acting:
+        return None, ""  # a master that knows no bake time has raised the version
+    if target is None and record.is_raising and bake is not None and duration_ms:
+        # The raise is given up even if the older release leaves again before the floor has fallen.
+        return (Bake(bake.version, now_ms, now_ms + duration_ms) if bake.is_over else bake), ""
+    if target is None:
+        return None, _older_release(snapshot) if bake is not None else ""
+    unhealthy = groups.names_where(snapshot, _is_unhealthy)  # mutant: R50 unhealthy
+    if record.is_raising and (bake is None or unhealthy):
+        return bake, ""  # an unhealthy program blocks the raise by itself (R33)
+    if unhealthy:
+        return None, f"{groups.join_members(snapshot, unhealthy)} turned unhealthy"
+    fresh = Bake(target, now_ms, now_ms + duration_ms)
+    is_ready = not groups.names_where(snapshot, _is_not_ready)
+    # mutant: R50 commands
+    if bake is None or (bake.version != target and not _can_rise_in_steps(snapshot)):
+        # A raise to the older version is given up, because its bake time is not over then.
+        return (fresh if is_ready or record.is_raising else None), ""
+    crash = None if bake.was_ended else repeated_crash(snapshot, bake.version, duration_ms)
+    if crash is not None and bake.began_at_ms < crash.at_ms <= now_ms:  # mutant: R58
+        return fresh, f"{crash.installed} keeps crashing, most recently on {crash.id}"
+    bake = _up_to(bake, target)  # mutant: R50 rollback
+    if is_ready and bake.starts[-1][0] < target and len(bake.later) < _WAITING_MAX:
+        bake = replace(bake, later=(*bake.later, (target, now_ms)))  # mutant: R50 each
+    running = _running(bake, duration_ms)
+    if running is not None and now_ms >= _passes_at_ms(snapshot, running, since_ms):
+        return replace(running, is_over=True), ""
+    return (bake if bake.is_over else running), ""
+
+
+def _up_to(bake: Bake, target: Version) -> Bake:
+    """Return the bake time without the versions above `target`, which a member lacks by now."""
+    starts: dict[Version, int] = {}
+    for version, began_at_ms in bake.starts:
+        starts.setdefault(min(version, target), began_at_ms)
+    (version, _), *later = starts.items()
+    return replace(bake, version=version, later=tuple(later))
+
+
+def _running(bake: Bake, duration_ms: int) -> Bake | None:
+    """Return the bake time of the oldest version for which it is not over yet; or None."""
+    starts = bake.later if bake.is_over else bake.starts
+    if not starts:
         return None
-    bake, duration_ms = record.bake, _duration_ms(snapshot)
-    if bake is None or bake.version != target:
-        if groups.names_where(snapshot, _is_not_ready):
-            return None
-        return Bake(target, now_ms, now_ms + duration_ms)
+    version, began_at_ms = starts[0]
+    return Bake(version, began_at_ms, began_at_ms + duration_ms, later=starts[1:])
+
+
+def _can_rise_in_steps(snapshot: FormedSnapshot) -> bool:
+    """True if the acting version may rise to a version that is older than all installed ones.
+
+    The hook commands of an agent belong to its installed version, so such a raise would skip them.
+    And below level 4, the end of one bake time lets an older master raise to any version.
+    """
+    has_commands = groups.names_where(snapshot, _has_commands)
+    return snapshot.record.level >= levels.BAKE_TIME and not has_commands
+
+
+def _has_commands(member: Member) -> bool:
+    return any(phase.command in member.steps for phase in HookPhase)
+
+
+def _older_release(snapshot: FormedSnapshot) -> str:
+    """Say which members lack the version that was being baked; "" if there are none."""
+    for version, names in groups.by_installed(snapshot):
+        if version <= snapshot.record.acting:
+            return f"{groups.join_members(snapshot, names)} joined with the older release {version}"
+    return ""
+
+
+def bake_after_raise(snapshot: Snapshot, record: FormedRecord) -> Bake | None:
+    """Return the bake time that goes on once the acting version has risen to the floor."""
+    bake = record.bake
+    if bake is None or bake.version > record.floor:
+        return bake
+    later = tuple(start for start in bake.later if start[0] > record.floor)
+    return _running(replace(bake, is_over=True, later=later), bake_ms(snapshot))
+
+
+def proven_version(record: ClusterRecord, lowest: Version) -> Version:
+    """Limit a raise to `lowest`, the oldest installed version, to the part that has been baked."""
+    bake = record.bake
+    if bake is None or not bake.is_over:
+        return lowest
+    return min(lowest, bake.version)  # mutant: R50 version
+
+
+def is_baked(snapshot: Snapshot) -> bool:
+    """True unless a version that all members have still waits for the bake time of the members."""
+    record, target = snapshot.record, _baked_version(snapshot)
+    if record is None or target is None or record.floor == target:
+        return True
+    return record.bake is not None and record.bake.is_over and record.bake.version >= target
+
+
+def due_level_bake(snapshot: FormedSnapshot, now_ms: int) -> LevelBake | None:
+    """Return the bake time that the next protocol level should have now; None if it has none."""
+    record, duration_ms = snapshot.record, bake_ms(snapshot)
+    level = min(groups.grouped(snapshot, _highest_level)) if duration_ms else 0
+    if level <= record.level or groups.names_where(snapshot, _is_unhealthy):
+        return None
+    bake = record.level_bake
+    if bake is None or bake.level != level:
+        return None if groups.names_where(snapshot, _is_not_ready) else LevelBake(level, now_ms)
     if bake.is_over:
         return bake
-    bake = replace(bake, ends_at_ms=bake.began_at_ms + duration_ms)
-    return replace(bake, is_over=now_ms >= bake_passes_at_ms(bake, since_ms))
+    crash = repeated_crash(snapshot, record.acting, duration_ms)
+    if crash is not None and bake.began_at_ms < crash.at_ms <= now_ms:
+        return LevelBake(level, now_ms)
+    return replace(bake, is_over=now_ms >= bake.began_at_ms + duration_ms)
 
 
-def bake_passes_at_ms(bake: Bake, since_ms: int) -> int:
+def bake_deadlines_ms(snapshot: Snapshot, record: ClusterRecord, since_ms: int) -> Iterator[int]:
+    """Yield the times at which the master may declare a bake time over."""
+    running = _running(record.bake, bake_ms(snapshot)) if record.bake is not None else None
+    if running is not None:
+        yield _passes_at_ms(snapshot, running, since_ms)
+    if record.level_bake is not None:
+        yield record.level_bake.began_at_ms + bake_ms(snapshot)
+
+
+def _passes_at_ms(snapshot: Snapshot, bake: Bake, since_ms: int) -> int:
     """Return the earliest time at which the master may declare a bake time over.
 
-    A bake time is how long all members must run a release before the acting version rises.
-    `since_ms` is when this master first read the store. A new master waits a few seconds even if
-    the time is up, because a node with an older release may be about to join.
+    A new master waits a few seconds even if the time is up, because a node with an older release
+    may be about to join. Its successors do not wait again, for each may be replaced just as soon.
     """
+    if snapshot.bake_due_ms >= bake.ends_at_ms:  # mutant: R50 masters
+        since_ms = min(since_ms, snapshot.bake_due_ms)
     return max(bake.ends_at_ms, since_ms + min(_GRACE_MS, bake.ends_at_ms - bake.began_at_ms))
 
 
 def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
-    """Yield a blocker if the next version's bake time has not passed yet.
-
-    A bake time is how long all members must run a release before the acting version rises.
-    """
+    """Yield a blocker if the next version's bake time has not passed yet."""
     record, target = snapshot.record, _baked_version(snapshot)
     if record is None or target is None or record.is_raising:
         return
-    bake = record.bake if record.bake is not None and record.bake.version == target else None
+    bake = record.bake
     if bake is None or not bake.is_over:
-        yield bake_time(record, target, bake, now_ms)
+        yield bake_time(record, target if bake is None else bake.version, bake, now_ms)
 
 
 def _baked_version(snapshot: Snapshot) -> Version | None:
-    """Return the version that needs a bake time before it becomes the acting version; or None.
+    """Return the newest version that needs a bake time now.
 
-    A bake time is how long all members must run a release first. The result is None unless every
-    member has a release above the acting version, and some member asks for a bake time.
+    The result is None unless every member has a release above the acting version, and some member
+    asks for a bake time.
     """
     record, installed = snapshot.record, groups.by_installed(snapshot)
     if record is None or record.acting is None or not installed:
         return None
     lowest = installed[0][0]
-    return lowest if lowest > record.acting and _duration_ms(snapshot) else None
-
-
-def _duration_ms(snapshot: Snapshot) -> int:
-    return max(groups.grouped(snapshot, _bake_ms), default=0)
+    return lowest if lowest > record.acting and bake_ms(snapshot) else None
 
 
 def _is_unhealthy(member: Member) -> bool:
@@ -122,33 +232,3 @@ def _is_not_ready(member: Member) -> bool:
     only_awaits_bake = member.health is not None and member.health.waits_for is HealthWait.BAKE
     is_away = member.membership is MembershipState.AWAY
     return is_away or (holds_acting_version(member) and not only_awaits_bake)
-
-
-class EndBake(Struct, frozen=True):
-    """The command to end the bake time early.
-
-    The bake time is how long all members must run a release before the acting version rises.
-    """
-
-    by: str
-    reason: str = ""
-
-
-def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
-    """Return the request to the store that ends the bake time.
-
-    The bake time is how long all members must run a release before the acting version rises.
-
-    Raises:
-        RefusedError: No bake time is running.
-    """
-    record = snapshot.record
-    if record is None or record.bake is None:
-        raise RefusedError(
-            "no bake time is running",
-            rule=Rule.NO_BAKE,
-            hint="it begins once all members have a newer release and are healthy; peerupgrade why"
-            " shows what is missing",
-        )
-    over = replace(record.bake, is_over=True)
-    return SetBake(record.revision, over, HistoryKind.BAKE_ENDED, command.by, command.reason)

@@ -42,7 +42,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.bake import bake_blockers
+from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
@@ -125,8 +125,10 @@ def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
     if record.is_raising:
         return record.floor
     lowest = lowest_installed(snapshot)
-    if lowest is None or record.downgraded_from is None:
-        return lowest
+    if lowest is None:
+        return None
+    if record.downgraded_from is None:
+        return proven_version(record, lowest)
     return min(lowest, record.downgraded_from)  # some members may still operate at that version
 
 

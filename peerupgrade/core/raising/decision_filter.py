@@ -14,13 +14,14 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.raising.bake import bake_ms
 from peerupgrade.core.raising.blockers import (
     blocking_names,
     must_acknowledge,
     must_confirm,
     unconfirmed_names,
 )
-from peerupgrade.core.raising.level import level_laggards
+from peerupgrade.core.raising.level import level_laggards, speaks_higher_level
 
 
 def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
@@ -38,6 +39,10 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
         return None
     if record.rollout or record.downgrade or record.downgraded_from or record.repartition:
         return None
+    if (record.bake and not record.is_raising) or (
+        bake_ms(snapshot) and speaks_higher_level(snapshot, record)
+    ):
+        return None  # the health or the release of any member can change a bake time
     if record.is_raising:
         return (blocking_names(snapshot) or None) if record.is_settled else None
     if not record.is_settled:

@@ -6,6 +6,7 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.raising.bake import bake_ms
 from peerupgrade.errors import RefusedError
 
 
@@ -29,6 +30,8 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
     else:
         why = f"the cluster still uses protocol level {record.level}, which does not know {what}"
         hint = "wait for the end of the upgrade in progress; the level then rises by itself"
+        if record.level_bake is not None and not record.level_bake.is_over:
+            hint = "the level rises after the bake time; to end that now: peerupgrade bake end"
     raise RefusedError(why, rule=Rule.OLDER_RELEASE, hint=hint)
 
 
@@ -42,7 +45,11 @@ def next_level(snapshot: Snapshot) -> int | None:
     record = snapshot.record
     if record is None or not _is_idle(record):
         return None
-    if not _speaks_higher_level(snapshot, record) or level_laggards(snapshot):  # mutant: R36c
+    if not speaks_higher_level(snapshot, record) or level_laggards(snapshot):  # mutant: R36c
+        return None
+    # An older peerupgrade can never join again afterwards (R50).
+    is_baked = record.level_bake is not None and record.level_bake.is_over
+    if bake_ms(snapshot) and not is_baked:  # mutant: R50 level
         return None
     return record.level + 1
 
@@ -55,7 +62,7 @@ def level_laggards(snapshot: Snapshot) -> list[str]:
     empty unless every member's release of peerupgrade speaks a higher level.
     """
     record = snapshot.record
-    if record is None or not _speaks_higher_level(snapshot, record):
+    if record is None or not speaks_higher_level(snapshot, record):
         return []
     return [
         member.id
@@ -64,7 +71,8 @@ def level_laggards(snapshot: Snapshot) -> list[str]:
     ]
 
 
-def _speaks_higher_level(snapshot: Snapshot, record: ClusterRecord) -> bool:
+def speaks_higher_level(snapshot: Snapshot, record: ClusterRecord) -> bool:
+    """True if the peerupgrade of every member speaks a higher level than the cluster uses."""
     highest = min((member.highest_level for member in snapshot.members.values()), default=0)
     return highest > record.level
 

@@ -8,6 +8,9 @@ from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
+from peerupgrade.wording.sentences import counted
+
+_SETBACKS_MAX = 3  # a bake time that has started over so often needs an operator
 
 
 @reason("`peerupgrade release`", Trait.EXPECTED)
@@ -46,18 +49,24 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     The acting version rises only after this bake time, so that a rollback stays possible. `bake` is
     None if that time has not begun yet.
     """
+    upgrade = record.upgrade
     if bake is None:
-        since_ms = record.upgrade.started_at_ms if record.upgrade is not None else 0
+        since_ms, action = upgrade.started_at_ms if upgrade is not None else 0, "wait for them"
         evidence = f"the bake time of {version} begins when all members serve and are healthy"
-        return Blocker(bake_time.code, "", since_ms, evidence, "wait for them")
-    left_s = max(0, -(-(bake.ends_at_ms - now_ms) // 1000))
-    return Blocker(
-        bake_time.code,
-        "",
-        bake.began_at_ms,
-        f"{version} becomes active in {left_s} s; until then, {record.acting} can return",
-        "wait; or, to activate it now: peerupgrade bake end",
+    else:
+        since_ms, action = bake.began_at_ms, "wait; or, to activate it now: peerupgrade bake end"
+        left_s = max(0, -(-(bake.ends_at_ms - now_ms) // 1000))
+        evidence = f"{version} becomes active in {left_s} s; until then, {record.acting} can return"
+    setback = upgrade.setback if upgrade is not None else None
+    if setback is None:
+        return Blocker(bake_time.code, "", since_ms, evidence, action)
+    evidence += (
+        f". The bake time has started over {counted(setback.times, 'time')}, last"
+        f" {max(0, now_ms - setback.at_ms) // 1000} s ago, because {setback.reason}"
     )
+    is_stuck = setback.times >= _SETBACKS_MAX
+    action = f"remove that cause, and {action}" if is_stuck else action
+    return Blocker(bake_time.code, "", since_ms, evidence, action, is_overdue=is_stuck)
 
 
 @reason("Start a node with the acting version.")

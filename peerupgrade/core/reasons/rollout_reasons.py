@@ -493,7 +493,7 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
     )
 
 
-@reason("Wait, or `upgrade change --bake 0s`.", Trait.OF_ROLLOUT | Trait.IN_PROGRESS)
+@reason("Wait, or `peerupgrade bake end`.", Trait.OF_ROLLOUT | Trait.IN_PROGRESS)
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     """All nodes must run the new release for a while before the acting version rises."""
     return Blocker(
@@ -501,7 +501,7 @@ def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
         "",
         until_ms - rollout.strategy.bake_ms,
         f"{_bake_text(rollout)}; until then they can be rolled back",
-        f"wait {(until_ms - now_ms) / 1000:.0f} s; or: peerupgrade upgrade change --bake 0s",
+        f"wait {(until_ms - now_ms) / 1000:.0f} s; or: peerupgrade bake end",
     )
 
 

@@ -37,13 +37,13 @@ from peerupgrade.core.model.snapshot import (
     is_formed,
 )
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.bake import EndBake, end_bake
 from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgrade
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.reasons.rollout_reasons import abort_command, how_to_end, in_progress
 from peerupgrade.core.refusals import version_message
+from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     changes_of,

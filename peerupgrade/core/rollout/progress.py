@@ -14,6 +14,7 @@ from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, 
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.stages import parse_stages
+from peerupgrade.core.raising.bake import bake_ms
 from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.members import (
     names_in_turn,
@@ -23,7 +24,7 @@ from peerupgrade.core.rollout.members import (
     turn_order,
 )
 from peerupgrade.core.rollout.preparation import has_prepared
-from peerupgrade.core.rollout.timing import bakes_until_ms, soaks_until_ms
+from peerupgrade.core.rollout.timing import running_bake, soaks_until_ms
 from peerupgrade.core.rollout.turns import turn_progress
 
 
@@ -89,8 +90,9 @@ def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> f
         stages = parse_stages(strategy.stages)[rollout.stages_done :] if waiting else ()
         left_ms += max(0, batches - (not rollout.turns)) * strategy.soak_ms
         left_ms += sum(stage.wait_ms or 0 for stage in stages)
-        is_baking = not waiting and not rollout.turns
-        left_ms += max(0, bakes_until_ms(snapshot) - now_ms) if is_baking else strategy.bake_ms
+        bake = None if waiting or rollout.turns else running_bake(snapshot)
+        if rollout.kind is RolloutKind.UPGRADE and not (bake and bake.is_over):
+            left_ms += max(0, bake.ends_at_ms - now_ms) if bake else bake_ms(snapshot, strategy)
         left_ms += strategy.probation_ms
     return max(1.0, left_ms / 1000)
 

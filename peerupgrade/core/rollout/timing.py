@@ -6,11 +6,18 @@ from peerupgrade.core.calendar.dates import moment_ms
 from peerupgrade.core.calendar.windows import opens_at_ms
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import holds_acting_version
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.rollout.members import last_joined_ms, unhealthy_names, upgraded_names
+from peerupgrade.core.raising.bake import is_baked
+from peerupgrade.core.rollout.members import (
+    last_joined_ms,
+    pending_names,
+    unhealthy_names,
+    upgraded_names,
+)
 
 _RECOVERY_MS = 10_000
 
@@ -76,13 +83,34 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
     return began_ms + rollout.strategy.bake_ms
 
 
+def rollout_bake(snapshot: Snapshot) -> Bake | None:
+    """Return the bake time that a rollout asks for, once it has upgraded all nodes; or None."""
+    rollout, until_ms = snapshot.record and snapshot.record.rollout, bakes_until_ms(snapshot)
+    if rollout is None or not until_ms or rollout.turns or pending_names(snapshot):
+        return None
+    began_ms = until_ms - rollout.strategy.bake_ms
+    return Bake(rollout.version, began_ms, until_ms, is_over=snapshot.now_ms >= until_ms)
+
+
+def running_bake(snapshot: Snapshot) -> Bake | None:
+    """Return the bake time that the next raise waits for, whoever has asked for it; or None."""
+    asked = (snapshot.record and snapshot.record.bake, rollout_bake(snapshot))
+    return max(
+        filter(None, asked), key=lambda bake: (not bake.is_over, bake.ends_at_ms), default=None
+    )
+
+
 def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """True while a rollout must not end, because its release has not proved itself yet.
 
-    A rollout can have a bake time, for which all nodes must run the release. The result is then
-    true during that time, and afterwards while any program is not known to be healthy. Without a
-    bake time, it is true while an upgraded node is required to be healthy and is not known to be.
+    The result is true during the bake time. If the rollout has asked for that time, it stays true
+    while any program is not known to be healthy. Otherwise only upgraded nodes count that are
+    required to be healthy.
     """
+    rollout = snapshot.record and snapshot.record.rollout
+    is_upgrade = rollout is not None and rollout.kind is RolloutKind.UPGRADE
+    if is_upgrade and not is_baked(snapshot):  # mutant: R50 rollout
+        return True
     until_ms = bakes_until_ms(snapshot)
     if until_ms:
         return now_ms < until_ms or bool(unhealthy_names(snapshot))  # mutant: bake end

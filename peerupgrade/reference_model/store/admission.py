@@ -116,6 +116,10 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     tx.keep_scheme(request.scheme)
     member = _admitted_member(tx, request, known, entry.membership)
     state.excluded.pop(request.id, None)  # a later incarnation has taken the name
+    if member.has_woken:  # it was only frozen or cut off
+        state.crashes = tuple(crash for crash in state.crashes if crash.id != member.id)
+    elif holder is not None and holder.token != member.token:
+        tx.note_crash(holder)
     tx.replace_member(holder, member)
     acknowledged = member.acknowledged_revision
     return Admitted(member.incarnation, member.membership, entry.rule, acknowledged, tx.view)
@@ -170,6 +174,9 @@ def _admitted_member(
         prepares=request.prepares,
         bake_ms=request.bake_ms,
         ephemeral=request.ephemeral,
+        has_woken=known.has_woken
+        if again and known
+        else request.ephemeral and request.incarnation > 0,
         joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
         changed_at_ms=tx.now_ms,
         health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,
@@ -256,6 +263,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
     known = tx.state.members.get(request.id)
     if known is None or known.incarnation != request.incarnation:
         return NotMember(tx.view)
+    if request.has_failed:
+        tx.note_crash(known)
     if request.linger_ms:
         lingering = replace(
             known,
@@ -296,6 +305,8 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     if rule:
         return Refused(rule, tx.view, other=known)
     tx.remove_member(request.id)
+    if request.token:
+        tx.note_crash(known)
     for old in [
         tombstone
         for tombstone in state.excluded.values()

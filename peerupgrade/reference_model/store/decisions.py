@@ -73,7 +73,9 @@ def write_command(
     elif isinstance(request, SetFreezes):
         new = replace(record, freezes=request.freezes)
     elif isinstance(request, SetBake):
-        new = replace(record, bake=request.bake)
+        new = replace(
+            record, bake=request.bake, level_bake=request.level_bake, rollout=request.rollout
+        )
     elif isinstance(request, SetRepartition):
         new = replace(record, repartition=request.repartition)
     else:
@@ -114,10 +116,25 @@ def claim(tx: Transaction, request: Claim) -> Reply:
         epoch = known + 1
         if record.identity != tx.identity:
             epoch = tx.skip_forgotten_numbers(known, record) + _drawn_gap(request.token)
+        else:
+            _note_overdue(tx, record)
         tx.write(replace(record, epoch=epoch, master=request.id), HistoryKind.MASTER, request.id)
         record = state.record
         assert record is not None
     return Claimed(record.epoch, tx.view)
+
+
+def _note_overdue(tx: Transaction, record: ClusterRecord) -> None:
+    """Note the leases and the bake time that a new master is the first to find ended.
+
+    That master waits a while before it acts on them, and its successors continue the wait.
+    """
+    state = tx.state
+    for member in state.members.values():
+        if member.missed_at_ms < member.lease_until_ms <= tx.now_ms:
+            state.members[member.id] = replace(member, missed_at_ms=tx.now_ms)
+    if record.bake is not None and state.bake_due_ms < record.bake.ends_at_ms <= tx.now_ms:
+        state.bake_due_ms = tx.now_ms
 
 
 def commit(tx: Transaction, request: Commit) -> Reply:

@@ -21,11 +21,13 @@ from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredDocume
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import (
+    Crash,
     Health,
     Member,
     MembershipState,
     Slot,
     Tombstone,
+    crash_of,
     is_healthy,
 )
 from peerupgrade.core.model.record import ClusterRecord
@@ -33,6 +35,7 @@ from peerupgrade.core.model.schemes import latest_scheme
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 
 _NUMBER_GAP = 1000
+_CRASHES_MAX = 8
 
 
 @dataclass(slots=True)
@@ -203,6 +206,8 @@ class StoreState:
     steps: dict[str, HookState] = field(default_factory=dict)  # by `HookState.key`
     writers: dict[str, KnownWriter] | None = None
     refused_commit: RefusedCommit | None = None
+    crashes: tuple[Crash, ...] = ()
+    bake_due_ms: int = 0
 
     def incarnation_of(self, node_id: str) -> int:
         """Return the number that a node got when it joined, or 0 if it may not write.
@@ -382,6 +387,16 @@ class Transaction:
         del self.state.members[node_id]
         self._member_changed(node_id, None)
 
+    def note_crash(self, member: Member) -> None:
+        """Remember that a member has ended suddenly (R58), and forget those of other releases."""
+        crash = crash_of(member, self.now_ms)
+        if crash is None:
+            return
+        kept = [other for other in self.state.crashes if other.installed == crash.installed]
+        if len(kept) >= _CRASHES_MAX:
+            del kept[1]  # the first one shows that later members were started after a crash
+        self.state.crashes = (*kept, crash)
+
     def remove_all_members(self) -> None:
         """Remove all members, and all permissions to take a member down."""
         self.state.members.clear()
@@ -449,6 +464,8 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         collections={name: collection.view() for name, collection in state.collections.items()},
         steps=dict(state.steps),
         refused_commit=state.refused_commit,
+        crashes=state.crashes,
+        bake_due_ms=state.bake_due_ms,
     )
 
 

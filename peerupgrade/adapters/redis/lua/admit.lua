@@ -76,6 +76,15 @@ local acknowledged_revision = record.revision
 if again and known.operating ~= '' then
   acknowledged_revision = known.acknowledged_revision -- the process has kept operating, so this still holds (R37)
 end
+local has_woken = request.ephemeral == '1' and request.incarnation ~= '0'
+if again then
+  has_woken = known.has_woken == '1'
+end
+if has_woken then -- it was only frozen or cut off
+  put_crashes(crashes_where(function(crash) return crash.id ~= request.id end))
+elseif known and not again then
+  note_crash(known)
+end
 replace_member(known, {
   id = request.id,
   incarnation = incarnation,
@@ -112,6 +121,7 @@ replace_member(known, {
   prepares = request.prepares,
   bake_ms = request.bake_ms,
   ephemeral = request.ephemeral,
+  has_woken = has_woken and '1' or '',
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),

@@ -14,6 +14,7 @@ write({
   downgrade = request.downgrade,
   freezes = request.freezes,
   bake = request.bake,
+  level_bake = request.level_bake,
   repartition = request.repartition,
 }, request.kind, request.by, request.reason)
 return reply('done')

@@ -34,6 +34,9 @@ if request.confirm_stopped == '' then
   end
 end
 remove_member(request.id)
+if request.token ~= '' then
+  note_crash(known)
+end
 local tombstones = redis.call('HGETALL', EXCLUDED)
 for i = 1, #tombstones, 2 do
   local old = cjson.decode(tombstones[i + 1])

@@ -7,6 +7,9 @@ local _, known = member(request.id)
 if not known or known.incarnation ~= request.incarnation then
   return reply('not_member', '')
 end
+if request.has_failed == '1' then
+  note_crash(known)
+end
 if request.linger_ms == '0' then
   remove_member(request.id)
 else
