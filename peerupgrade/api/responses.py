@@ -22,6 +22,7 @@ from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.missing_members import last_heard_ms
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
+from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.explain.rollout_timeline import RolloutTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting
@@ -199,6 +200,10 @@ def why_response(
     webhook.
     """
     blockers = _blockers(report.blockers)
+    # It blocks no upgrade, so scripts that wait for the end of all blockers must not find it.
+    release = refused_release(report.snapshot, report.now_ms) if report.snapshot else None
+    if release is not None:
+        warnings = (*warnings, Finding("warning", *release))
     return status.Why(
         **freshness(report),
         blockers=blockers,

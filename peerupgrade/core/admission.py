@@ -48,6 +48,10 @@ def decide_admission(
         return Admission(rule, MembershipState.SERVING)
     # R31: the versions of a member are always recorded, so it is not refused like a new node.
     stands_by = is_member or rule in WAITING_RULES  # mutant: R31, R25
+    # As a member, the previous release makes the master withdraw the raise, and can be that master
+    # itself (R59). But in a probation, the next version is in use already.
+    if rule == Rule.INSTALLED_BELOW_FLOOR and record is not None:  # mutant: R59
+        stands_by |= record.probation is None
     return Admission(rule, MembershipState.STANDBY if stands_by else None)
 
 

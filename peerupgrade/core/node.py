@@ -230,7 +230,7 @@ class NodeCore:
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""
-        may_lead = not self.config.observes or needs_caretaker(view)
+        may_lead = not self.config.observes or needs_caretaker(view, self.config.installed)
         effects = self.mastership.set_eligible(now, self.membership.registered and may_lead, master)
         # That is known only of the server that the node found at its start.
         if self.config.is_store_intact:

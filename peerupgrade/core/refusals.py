@@ -221,7 +221,9 @@ def version_message(
         case Rule.INSTALLED_BELOW_FLOOR:
             return (
                 f"{node} {outcome}: installed {installed}, the cluster is about to act at {floor}",
-                f"install {floor} or newer",
+                f"install {floor} or newer"
+                if record and record.probation
+                else "no action needed: it serves once the master has withdrawn that raise",
             )
         case Rule.LOWEST_ABOVE_ACTING:
             return (

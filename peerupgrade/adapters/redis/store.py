@@ -55,6 +55,7 @@ from peerupgrade.core.messages.replies import (
 )
 from peerupgrade.core.messages.requests import (
     Admit,
+    Attach,
     Audit,
     Claim,
     Commit,
@@ -84,7 +85,7 @@ from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import Crash, Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
+from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 from peerupgrade.wire import (
     RecordChange,
@@ -124,7 +125,8 @@ _NAMES: Mapping[type[Request], str] = {
 _DOING = {kind: name.replace("_", " ") for kind, name in _NAMES.items()}
 _PARTS: Mapping[type[Request], tuple[str, ...]] = {
     **dict.fromkeys((*_DATA_REQUESTS, ReadSnapshot), ("_data",)),
-    Admit: ("_crashes",),
+    Admit: ("_crashes", "_reverts"),
+    Attach: ("_reverts",),
     Leave: ("_crashes",),
     Exclude: ("_crashes",),
 }
@@ -350,7 +352,7 @@ class RedisStore:
             names += (keys.collections, keys.steps)
         elif isinstance(request, Commit):
             names.append(keys.collections)
-        elif isinstance(request, SaveHook | SkipMigration):
+        elif isinstance(request, SaveHook | SkipMigration | Admit | Attach):
             names.append(keys.steps)
         known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))
@@ -549,6 +551,7 @@ def _snapshot(
         },
         steps={key: hook_from_fields(_decode(text)) for key, text in _map(steps).items()},
         refused_commit=_noted(fields, "_refused_commit", RefusedCommit),
+        refused_release=_noted(fields, "_refused_release", RefusedRelease),
         crashes=_noted(fields, "_crashes", tuple[Crash, ...]) or (),
         bake_due_ms=_number(fields, "_bake_due_ms"),
     )

@@ -69,6 +69,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
+from peerupgrade.core.raising.blockers import lowest_installed
 from peerupgrade.core.raising.decision_filter import (
     answering_members,
     awaited_members,
@@ -517,7 +518,8 @@ class Master:
         if now < self._not_before_s:
             return [self.timers.set(Timer.DECIDE, self._not_before_s)]
         # An observer must not cause a raise, so it does only the work that cannot wait (R54).
-        if self.observes and not needs_caretaker(self.snapshot):  # mutant: R54
+        # mutant: R54
+        if self.observes and not needs_caretaker(self.snapshot, lowest_installed(self.snapshot)):
             return []  # it resigns as soon as its membership knows this record
         self._apply_acknowledgements(self.snapshot)
         snapshot = self.snapshot
@@ -654,6 +656,7 @@ class Master:
             inputs=decision.inputs,
             repair=decision.kind is DecisionKind.VERIFIED,
             partitions=partitions,
+            is_routine=decision.is_routine,
         )
 
     def _call(self, request: Request) -> list[Effect]:

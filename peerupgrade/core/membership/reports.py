@@ -20,6 +20,7 @@ from peerupgrade.core.model.member import (
 from peerupgrade.core.model.notes import BAKE_NOTE
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
+from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.model.versions import Version
 
 
@@ -149,6 +150,8 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
         "prepares": config.prepares,
         "bake_ms": config.bake_ms,
         "ephemeral": config.ephemeral,
+        "observes": config.observes,
+        "listed": last_listed(config.scheme),
     }
 
 

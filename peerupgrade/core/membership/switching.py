@@ -27,6 +27,7 @@ from peerupgrade.core.messages.effects import (
 )
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule, rule_text
+from peerupgrade.core.model.schemes import disputed_version
 from peerupgrade.core.model.versions import Behaviour, Version
 
 _RETRY_S = (1.0, 30.0)
@@ -187,6 +188,10 @@ def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
     if installed < record.floor:  # during a raise, the others may act at the floor already
         acts = "is about to act" if record.is_raising else "acts"
         return f"the cluster {acts} at {record.floor}, and it has {installed}"
+    # Its own name was forgotten while it was frozen or cut off, and must not count as active (R60).
+    disputed = disputed_version(record.scheme, config.scheme)
+    if disputed is not None and disputed <= record.floor:  # mutant: R60 gate
+        return f"the cluster has {disputed} in the place of one of its own versions"
     if lowest > record.data:
         return f"shared data may be in the format of {record.data}, and it reads {lowest} and newer"
     return ""

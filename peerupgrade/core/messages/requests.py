@@ -110,6 +110,8 @@ class Admit(Struct, frozen=True):
     ephemeral: bool = False
     check_in_ms: int = 0
     health: Health | None = None  # so that no raise begins before its first report (R33)
+    observes: bool = False
+    listed: Version | None = None  # as for `Member`
 
 
 class Report(Struct, frozen=True):
@@ -365,6 +367,7 @@ class Commit(Struct, frozen=True):
     repair: bool = False
     # Server processes of the partitions whose replicas must have all data first.
     partitions: tuple[str, ...] = ()
+    is_routine: bool = False  # as for `Decision`
 
 
 class SaveHook(Struct, frozen=True):

@@ -19,6 +19,7 @@ class HistoryKind(Described):
     MASTER = "master", "A node has become master."
     LEFT = "left", "A node has left the cluster."
     EXCLUDED = "excluded", "A member was removed."
+    FORGOTTEN = "change forgotten", "A change that was not active has given way to another name."
     HELD = "held", "An operator holds the acting version."
     RELEASED = "released", "An operator has released the hold."
     FROZEN = "frozen", "An operator has added a freeze."

@@ -115,6 +115,8 @@ class Member(Struct, frozen=True):
     missed_at_ms: Annotated[int, levels.ANY] = 0
     # Whether this process has lost its lease before and come back, as a frozen container does.
     has_woken: Annotated[bool, levels.ANY] = False
+    observes: Annotated[bool, levels.ANY] = False  # whether it is an observer (R54)
+    listed: Annotated[Version | None, levels.ANY] = None  # the end of its list of versions (R60)
 
     @property
     def seen_at_ms(self) -> int:

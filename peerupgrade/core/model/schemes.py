@@ -215,6 +215,20 @@ def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
     return next(differences, None)
 
 
+def disputed_version(scheme: str, other: str) -> Version | None:
+    """Return the first version of the list `scheme` in whose place `other` has another name."""
+    difference = None if scheme == other else first_difference(scheme, other)
+    return None if difference is None else Version(_number(difference[0]), difference[1])
+
+
+def last_listed(scheme: str) -> Version | None:
+    """Return the newest version of a stored scheme; None unless the scheme is a list."""
+    if not scheme.startswith(f"{LIST}\n"):
+        return None
+    parsed = parse_scheme(scheme)
+    return parsed.parse(parsed.ends[1])
+
+
 def latest_scheme(scheme: str, other: str) -> str:
     """Return whichever of two compatible version schemes reaches up to the newer version.
 

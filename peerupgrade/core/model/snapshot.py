@@ -17,6 +17,8 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.partitions import split_part_name
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, RolloutRecord, has_formed
 
+REFUSAL_MS = 600_000  # a platform has started a refused container again by then
+
 _Answer = TypeVar("_Answer")
 _Details = TypeVarTuple("_Details")
 
@@ -33,6 +35,16 @@ class RefusedCommit(Struct, frozen=True):
     rule: str
     revision: int
     since_ms: int
+    at_ms: int
+
+
+class RefusedRelease(Struct, frozen=True):
+    """The node whose release the store has refused last, and how often it has in a row."""
+
+    id: str
+    installed: str
+    rule: str
+    times: int
     at_ms: int
 
 
@@ -62,6 +74,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     # one. It is None if nothing is moved, or if a partition of the old layout does not answer.
     unmoved: Mapping[str, int] | None = None
     refused_commit: RefusedCommit | None = None
+    refused_release: RefusedRelease | None = None
     crashes: tuple[Crash, ...] = ()  # the first and the latest ones of one release
     bake_due_ms: int = 0  # when the first master took office after the end of a bake time
 

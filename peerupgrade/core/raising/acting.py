@@ -150,6 +150,7 @@ class Decision(Struct, frozen=True):
             data.
         needs_partitions: Whether the replicas of all partitions of shared data must first confirm
             all earlier writes.
+        is_routine: Whether it repeats so often that the history keeps only the latest ones.
     """
 
     kind: DecisionKind
@@ -157,6 +158,7 @@ class Decision(Struct, frozen=True):
     inputs: str = ""
     proves_data: bool = False
     needs_partitions: bool = False
+    is_routine: bool = False
 
 
 class MasterKnowledge(Struct, frozen=True):
@@ -251,7 +253,12 @@ def _track_bake(
     if why and upgrade is not None:
         times = upgrade.setback.times if upgrade.setback is not None else 0
         upgrade = replace(upgrade, setback=Setback(why, now_ms, times + 1))
-    return Decision(kind, replace(record, bake=bake, upgrade=upgrade), why or _inputs(snapshot))
+    repeats = bool(upgrade and upgrade.setback and upgrade.setback.times > 1)
+    changed, is_routine = (
+        replace(record, bake=bake, upgrade=upgrade),
+        repeats and kind is not DecisionKind.BAKED,
+    )
+    return Decision(kind, changed, why or _inputs(snapshot), is_routine=is_routine)
 
 
 def _track_level_bake(

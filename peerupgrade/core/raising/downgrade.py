@@ -17,6 +17,10 @@ raise the acting version again immediately. So the second commit also sets a hol
 version must not rise. Or it begins the rollout of the older version, which has the same effect
 until its end.
 
+If the newer release has failed and runs nowhere, nobody can finish its upgrade. The downgrade then
+does not wait for that, and `before` hooks do not forbid it, because the older release could also
+have returned right after them (R61). Documents and migrations still do.
+
 Operators, plans and the master all use the same list of `obstacles`.
 """
 
@@ -32,6 +36,7 @@ from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.names import join_names, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
@@ -84,16 +89,31 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
                 f"use a version older than {record.acting}",
             )
         ]
+    is_deserted = _is_deserted(snapshot)  # mutant: R61
     return [
-        *_activity_obstacles(snapshot, record),
+        *_activity_obstacles(snapshot, record, is_deserted=is_deserted),
         *_member_obstacles(snapshot, target),
         *_document_obstacles(snapshot, target),
-        *_hook_obstacles(snapshot, record.acting, target),
+        *_hook_obstacles(snapshot, target, is_deserted=is_deserted),
         *_forgotten_migration(snapshot),
     ]
 
 
-def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Obstacle]:
+def _is_deserted(snapshot: FormedSnapshot) -> bool:
+    """True if no member but an observer can be operating, and no other change is half done."""
+    record = snapshot.record
+    if record.downgraded_from is not None or record.probation is not None:
+        return False
+    return not any(
+        member.membership is MembershipState.SERVING
+        and not (member.observes or member.has_lease_ended(snapshot.now_ms))
+        for member in snapshot.members.values()
+    )
+
+
+def _activity_obstacles(
+    snapshot: Snapshot, record: ClusterRecord, *, is_deserted: bool
+) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
             Rule.ROLLOUT_UNDER_WAY,
@@ -101,7 +121,7 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
             how_to_end(record.rollout),
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
-    if is_upgrading or record.is_raising or record.data != record.acting:
+    if (is_upgrading or record.is_raising or record.data != record.acting) and not is_deserted:
         above = [
             member.id for member in snapshot.members.values() if member.installed != record.acting
         ]
@@ -118,7 +138,7 @@ def _activity_obstacles(snapshot: Snapshot, record: ClusterRecord) -> Iterator[O
             "wait for its end; peerupgrade data show shows the progress",
         )
     waiting = settle_blockers(snapshot)
-    if waiting or not record.is_settled:
+    if (waiting or not record.is_settled) and not is_deserted:
         evidence = "; ".join(blocker.evidence for blocker in waiting)
         yield Obstacle(
             Rule.NOT_SETTLED,
@@ -177,7 +197,9 @@ def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[O
                 )
 
 
-def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Iterator[Obstacle]:
+def _hook_obstacles(
+    snapshot: FormedSnapshot, target: Version, *, is_deserted: bool
+) -> Iterator[Obstacle]:
     """Yield an obstacle for each version whose hooks rule out a downgrade to `target`.
 
     Hooks are functions, such as migrations, that run once for the cluster and cannot be undone.
@@ -188,7 +210,10 @@ def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Ite
     hooks = {
         (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
     }
-    for member in snapshot.members.values():
+    record = snapshot.record
+    # The store has every migration that has begun since the raise, unless it has lost writes.
+    knows_all = is_deserted and record.data <= target and not record.may_have_lost_hooks
+    for member in () if knows_all else snapshot.members.values():
         hooks |= {
             (str(phase), version)
             for phase in HookPhase
@@ -197,7 +222,7 @@ def _hook_obstacles(snapshot: Snapshot, acting: Version, target: Version) -> Ite
         }
     commands = {(hook.phase, hook.version) for hook in snapshot.steps.values() if hook.is_command}
     for phase, version in sorted(hooks, key=lambda hook: (hook[1], hook[0])):
-        if target < version <= acting:
+        if target < version <= record.acting and not (is_deserted and phase == HookPhase.BEFORE):
             evidence = f"the {phase} hooks for {version} have run, and cannot be undone"
             if (phase, version) in commands:
                 evidence += " (not every attempt is known to have said that a rollback is safe)"
@@ -315,6 +340,8 @@ def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterR
         prepared=target,
         data=min(record.data, target),
         upgrade=None,
+        bake=None,
+        announced_steps=tuple(step for step in record.announced_steps if step[1] <= target),
         downgrade=None,
         downgrades=record.downgrades + 1,
         downgraded_from=record.acting,

@@ -20,11 +20,13 @@ from peerupgrade.core.messages.requests import Admit, Exclude, FindSeeds, Init, 
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import Member, MembershipState, Tombstone
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import are_compatible
+from peerupgrade.core.model.snapshot import REFUSAL_MS, RefusedRelease
 from peerupgrade.core.model.versions import same_text
-from peerupgrade.reference_model.store.state import Transaction
+from peerupgrade.core.reverts import reverted_version, without_reverted
+from peerupgrade.reference_model.store.state import Transaction, snapshot
 
 TOMBSTONE_MS = 30 * 24 * 3600 * 1000  # longer than any lease or outage
 # A node whose lease has ended gives up its incarnation by itself, and containers die often.
@@ -91,13 +93,20 @@ def admit(tx: Transaction, request: Admit) -> Reply:
         return Unverified(tx.view)
     if request.generation not in ("", record.generation):
         return Refused(Rule.OTHER_GENERATION, tx.view)
-    if not are_compatible(request.scheme, record.scheme):  # mutant: R35
-        return Refused(Rule.OTHER_SCHEME, tx.view)
-    level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
-    if level_rule:
-        return Refused(level_rule, tx.view)
     holder = state.members.get(request.id)
     known = holder if holder and holder.token in (request.token, *request.earlier_tokens) else None
+    reverted = None
+    if not are_compatible(request.scheme, record.scheme):  # mutant: R35
+        seen = snapshot(state, tx.now_ms, tx.identity)
+        reverted = reverted_version(
+            seen, request.scheme, node_id=request.id, observes=request.observes
+        )
+        if reverted is None or not has_formed(record):
+            return _refuse_release(tx, request, Rule.OTHER_SCHEME, known)
+        record = without_reverted(record, request.scheme)
+    level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
+    if level_rule:
+        return _refuse_release(tx, request, level_rule)
     # mutant: name
     if holder is not None and known is None and not tx.has_freed_name(holder):
         return Refused(Rule.NAME_TAKEN, tx.view, other=holder)
@@ -107,22 +116,51 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     if tombstone is not None and tombstone.token == request.token:
         return Refused(Rule.EXCLUDED, tx.view, tombstone=tombstone)
     entry = decide_admission(record, request.installed, request.lowest, is_member=known is not None)
-    never_operated = known is not None and known.membership is MembershipState.STANDBY
-    if entry.rule == Rule.INSTALLED_BELOW_ACTING and never_operated and not request.generation:
-        tx.remove_member(request.id)  # it was on standby until the acting version was known
-        return Refused(entry.rule, tx.view)
-    if entry.membership is None:
-        return Refused(entry.rule, tx.view)
+    is_too_old = entry.rule == Rule.INSTALLED_BELOW_ACTING and _never_operated(request, known)
+    if entry.membership is None or is_too_old:
+        return _refuse_release(tx, request, entry.rule, known)
+    if reverted is not None:
+        tx.forget_versions(reverted)
+        revision = record.revision + 1
+        record = replace(record, revision=revision, floor_revision=revision)
+        tx.write(record, HistoryKind.FORGOTTEN, request.id, str(reverted))
     tx.keep_scheme(request.scheme)
     member = _admitted_member(tx, request, known, entry.membership)
-    state.excluded.pop(request.id, None)  # a later incarnation has taken the name
+    return _register(tx, holder, member, entry.rule)
+
+
+def _never_operated(request: Admit, known: Member | None) -> bool:
+    """True for a new node that was on standby until the store could judge its release."""
+    is_standby = known is not None and known.membership is MembershipState.STANDBY
+    return is_standby and not request.generation
+
+
+def _refuse_release(
+    tx: Transaction, request: Admit, rule: str, known: Member | None = None
+) -> Reply:
+    """Refuse a node for its release, and leave a note for `why`, since it becomes no member."""
+    if _never_operated(request, known):
+        tx.remove_member(request.id)
+    last, installed, times = tx.state.refused_release, str(request.installed), 1
+    if last is not None and last.installed == installed and tx.now_ms < last.at_ms + REFUSAL_MS:
+        times += last.times
+    tx.state.refused_release = RefusedRelease(request.id, installed, rule, times, tx.now_ms)
+    return Refused(rule, tx.view)
+
+
+def _register(tx: Transaction, holder: Member | None, member: Member, rule: str) -> Reply:
+    """Store an admitted member in the place of `holder`, which had its name before."""
+    state, refused = tx.state, tx.state.refused_release
+    if refused is not None and refused.installed == str(member.installed) and not rule:
+        state.refused_release = None
+    state.excluded.pop(member.id, None)  # a later incarnation has taken the name
     if member.has_woken:  # it was only frozen or cut off
         state.crashes = tuple(crash for crash in state.crashes if crash.id != member.id)
     elif holder is not None and holder.token != member.token:
         tx.note_crash(holder)
     tx.replace_member(holder, member)
     acknowledged = member.acknowledged_revision
-    return Admitted(member.incarnation, member.membership, entry.rule, acknowledged, tx.view)
+    return Admitted(member.incarnation, member.membership, rule, acknowledged, tx.view)
 
 
 def _admitted_member(
@@ -174,6 +212,8 @@ def _admitted_member(
         prepares=request.prepares,
         bake_ms=request.bake_ms,
         ephemeral=request.ephemeral,
+        observes=request.observes,
+        listed=request.listed,
         has_woken=known.has_woken
         if again and known
         else request.ephemeral and request.incarnation > 0,
@@ -277,7 +317,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
         tx.put_member(lingering)
     else:
         tx.remove_member(request.id)
-    tx.add_history(HistoryKind.LEFT, request.id, f"installed {known.installed}", record)
+    why, is_routine = f"installed {known.installed}", known.ephemeral or request.linger_ms > 0
+    tx.add_history(HistoryKind.LEFT, request.id, why, record, is_routine=is_routine)
     return Done(tx.view)
 
 
@@ -324,12 +365,13 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     )
     tx.broadcasts.append(MemberExcluded(request.id, known.incarnation))
     why = f"{request.id}: {request.reason}"
+    is_routine = known.ephemeral and bool(request.token)
     if record.data_layout.is_own_store:
-        tx.add_history(HistoryKind.EXCLUDED, request.by, why, record)
+        tx.add_history(HistoryKind.EXCLUDED, request.by, why, record, is_routine=is_routine)
     else:  # a newer record makes the master update all partitions (R38)
         last = (record.era, state.members_revision)
         changed = replace(record, revision=record.revision + 1, exclusion=last)
-        tx.write(changed, HistoryKind.EXCLUDED, request.by, why)
+        tx.write(changed, HistoryKind.EXCLUDED, request.by, why, is_routine=is_routine)
     return Done(tx.view)
 
 

@@ -118,7 +118,9 @@ def claim(tx: Transaction, request: Claim) -> Reply:
             epoch = tx.skip_forgotten_numbers(known, record) + _drawn_gap(request.token)
         else:
             _note_overdue(tx, record)
-        tx.write(replace(record, epoch=epoch, master=request.id), HistoryKind.MASTER, request.id)
+        is_routine = request.id in state.members and state.members[request.id].ephemeral
+        claimed = replace(record, epoch=epoch, master=request.id)
+        tx.write(claimed, HistoryKind.MASTER, request.id, is_routine=is_routine)
         record = state.record
         assert record is not None
     return Claimed(record.epoch, tx.view)
@@ -178,7 +180,7 @@ def commit(tx: Transaction, request: Commit) -> Reply:
         new = replace(new, level_revision=revision)
     if new.floor != record.floor:
         new = replace(new, floor_revision=revision, floor_at_ms=tx.now_ms)
-    tx.write(new, request.kind, record.master, request.inputs)
+    tx.write(new, request.kind, record.master, request.inputs, is_routine=request.is_routine)
     return Done(tx.view)
 
 

@@ -11,7 +11,8 @@ from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.member import Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord, is_ahead
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.schemes import are_compatible, latest_scheme
+from peerupgrade.core.model.schemes import are_compatible, disputed_version, latest_scheme
+from peerupgrade.core.reverts import inactive_dispute
 from peerupgrade.reference_model.store.state import Transaction
 
 
@@ -27,7 +28,7 @@ def attach(tx: Transaction, request: Attach) -> Reply:
     restores = persisted is not None and (record is None or _is_unformed(record, persisted))
     cluster = persisted if restores else record
     # It orders versions differently (R35).
-    if cluster is not None and not are_compatible(request.scheme, cluster.scheme):
+    if cluster is not None and not _scheme_may_fit(request, cluster):
         return Refused(Rule.OTHER_SCHEME, tx.view)
     if cluster is not None:
         joining = request.member
@@ -53,10 +54,34 @@ def attach(tx: Transaction, request: Attach) -> Reply:
             return refusal
         if persisted is not None:
             _merge_record(tx, persisted, request.member.id)
-    attached = _attached_member(tx, request.member, known)
-    tx.keep_scheme(request.scheme)
+    attached = _attached_member(tx, _with_agreed_versions(tx, request), known)
     tx.replace_member(known, attached)
     return Attached(attached.incarnation, tx.view)
+
+
+def _scheme_may_fit(request: Attach, cluster: ClusterRecord) -> bool:
+    """True if the node's versions agree with the cluster's, or may once a revert is known (R60).
+
+    A node that has just started must be able to verify the store, so that it can ask for admission.
+    Any other node must bring the record that the store has lost.
+    """
+    if are_compatible(request.scheme, cluster.scheme):
+        return True
+    persisted = request.persisted_record
+    brings_it = persisted is not None and persisted.revision > cluster.revision
+    is_new_start = request.member.membership is MembershipState.STANDBY
+    return (brings_it or is_new_start) and inactive_dispute(cluster, request.scheme) is not None
+
+
+def _with_agreed_versions(tx: Transaction, request: Attach) -> Member:
+    """Take over the node's list of versions, or else let the node count with the acting version."""
+    record = tx.state.record
+    assert record is not None
+    if record.acting is None or are_compatible(request.scheme, record.scheme):
+        tx.keep_scheme(request.scheme)
+        return request.member
+    installed = min(request.member.installed, record.acting)
+    return replace(request.member, installed=installed, listed=installed)
 
 
 def _would_leave_members_behind(
@@ -192,6 +217,12 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
             raised_revision=revision,
             downgraded_from=max(versions, default=None),
         )
+    scheme = latest_scheme(record.scheme, persisted.scheme)
+    reverted = disputed_version(record.scheme, persisted.scheme)
+    if reverted is not None:  # the older record has a name that was forgotten since (R60)
+        scheme, floor = newest.scheme, max(filter(None, (acting, newest.floor)), default=None)
+        if scheme != record.scheme:
+            tx.forget_versions(reverted)
     # The store has lost shared data to the same extent as the record.
     data = record.data if record.data is not None else persisted.data
     tx.state.record = replace(
@@ -201,7 +232,7 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
         data=min(filter(None, (data, acting)), default=None),
         epoch=max(persisted.epoch, record.epoch),
         master=record.master,
-        scheme=latest_scheme(record.scheme, persisted.scheme),
+        scheme=scheme,
         level=max(persisted.level, record.level),
         level_revision=max(persisted.level_revision, record.level_revision),
         identity="",

@@ -32,10 +32,13 @@ from peerupgrade.core.model.member import (
 )
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import latest_scheme
-from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
+from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.reverts import members_listing
 
 _NUMBER_GAP = 1000
 _CRASHES_MAX = 8
+ROUTINE_MAX = 500
 
 
 @dataclass(slots=True)
@@ -208,6 +211,7 @@ class StoreState:
     refused_commit: RefusedCommit | None = None
     crashes: tuple[Crash, ...] = ()
     bake_due_ms: int = 0
+    refused_release: RefusedRelease | None = None
 
     def incarnation_of(self, node_id: str) -> int:
         """Return the number that a node got when it joined, or 0 if it may not write.
@@ -308,21 +312,38 @@ class Transaction:
         began = self.state.unverified_identity == self.identity
         return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
 
-    def write(self, record: ClusterRecord, kind: str, by: str, inputs: str = "") -> None:
+    def write(
+        self,
+        record: ClusterRecord,
+        kind: str,
+        by: str,
+        inputs: str = "",
+        *,
+        is_routine: bool = False,
+    ) -> None:
         """Store the cluster's new state, add the change to the history, and broadcast it.
 
         In the history, `kind` names the change, `by` its author, and `inputs` the reason for it.
         """
         before = self.state.record
         self.state.record = record
-        self.add_history(kind, by, inputs, before)
+        self.add_history(kind, by, inputs, before, is_routine=is_routine)
         self.broadcasts.append(RecordChanged(record))
 
-    def add_history(self, kind: str, by: str, inputs: str, before: ClusterRecord | None) -> None:
+    def add_history(
+        self,
+        kind: str,
+        by: str,
+        inputs: str,
+        before: ClusterRecord | None,
+        *,
+        is_routine: bool = False,
+    ) -> None:
         """Add an entry about the latest change of the cluster's state to its history.
 
         `kind` names the change, `by` its author, and `inputs` the reason for it. `before` is the
-        state before the change.
+        state before the change. Routine entries, such as those of containers that come and go,
+        displace only each other.
         """
         record = self.state.record
         assert record is not None
@@ -336,8 +357,14 @@ class Transaction:
                 "before": str(before.acting or "") if before else "",
                 "after": str(record.acting or ""),
                 "inputs": inputs,
+                **({"routine": "1"} if is_routine else {}),
             }
         )
+        routine = (
+            [entry for entry in self.state.history if "routine" in entry] if is_routine else []
+        )
+        if len(routine) > ROUTINE_MAX:
+            self.state.history.remove(routine[0])
 
     def has_freed_name(self, known: Member) -> bool:
         """True if the lease of a member has ended, so that another node may take its name (R51).
@@ -396,6 +423,15 @@ class Transaction:
         if len(kept) >= _CRASHES_MAX:
             del kept[1]  # the first one shows that later members were started after a crash
         self.state.crashes = (*kept, crash)
+
+    def forget_versions(self, first: Version) -> None:
+        """Remove the members and the progress of hooks that refer to `first` or a later version."""
+        state = self.state
+        listing = members_listing(state.members.values(), first)
+        for member in sorted(listing, key=lambda member: member.incarnation):
+            self.remove_member(member.id)
+        # mutant: R60 hooks
+        state.steps = {key: hook for key, hook in state.steps.items() if hook.version < first}
 
     def remove_all_members(self) -> None:
         """Remove all members, and all permissions to take a member down."""
@@ -466,6 +502,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         refused_commit=state.refused_commit,
         crashes=state.crashes,
         bake_due_ms=state.bake_due_ms,
+        refused_release=state.refused_release,
     )
 
 

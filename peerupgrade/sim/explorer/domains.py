@@ -145,7 +145,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Snapshot.unmoved, Snapshot.refused_commit, StoreState.refused_commit,
         Master.moving,
         Snapshot.crashes, StoreState.crashes, Snapshot.bake_due_ms, StoreState.bake_due_ms,
-        Member.missed_at_ms,
+        Member.missed_at_ms, Snapshot.refused_release, StoreState.refused_release,
         StoreState.writers,
         ClusterRecord.withdrawn_revision, Probation.began_at_ms, Probation.formats,
         Rollout.id, Rollout.by, Rollout.reason, Rollout.started_at_ms, Rollout.strategy,

@@ -13,6 +13,7 @@ local KNOWN = ARGV[4]
 local UNDERSCORE = string.byte('_')
 local NUMBER_GAP = 1000
 local HISTORY_MAX = 10000 -- approximate number of entries
+local ROUTINE_MAX = 500
 
 local function read_record()
   if not FIELDS then
@@ -87,11 +88,34 @@ local function skip_forgotten_numbers(known)
   return text(age_ms > tonumber(known) and age_ms or known + NUMBER_GAP)
 end
 
+-- A script sets this if its entry in the history is routine, as when a container comes or goes. Such entries
+-- displace only each other, so that they never push out raises and the commands of operators.
+local is_routine = false
+
+-- Removes the oldest routine entry. The search goes on where the last one has ended.
+local function drop_routine_entry()
+  local from = own._routine_from or '-'
+  repeat
+    local entries = redis.call('XRANGE', HISTORY, from, '+', 'COUNT', 16)
+    for _, entry in ipairs(entries) do
+      from = entry[1]
+      if entry[2][#entry[2] - 1] == 'routine' then
+        redis.call('XDEL', HISTORY, from)
+        return put({_routine_from = from})
+      end
+    end
+  until #entries <= 1
+end
+
 -- Adds an entry to the history. `before` is the previous acting version.
 local function add_history(kind, by, inputs, before)
   redis.call('XADD', HISTORY, 'MAXLEN', '~', HISTORY_MAX, '*',
     'at_ms', text(now_ms), 'kind', kind, 'by', by, 'epoch', record.epoch,
-    'revision', record.revision, 'before', before, 'after', record.acting, 'inputs', inputs)
+    'revision', record.revision, 'before', before, 'after', record.acting, 'inputs', inputs,
+    unpack(is_routine and {'routine', '1'} or {}))
+  if is_routine and redis.call('HINCRBY', RECORD, '_routine_entries', 1) > ROUTINE_MAX then
+    drop_routine_entry()
+  end
 end
 
 -- Writes the record, adds it to the history and broadcasts it.

@@ -4,22 +4,64 @@
 -- that belongs to another node, a late request, and a process that was excluded. A new node whose
 -- versions do not fit is refused, too. An existing member is not: its versions are recorded (R31), and
 -- it is put on standby, where it counts for the acting version but does not serve (R25).
+local REFUSAL_MS = 600000 -- as in core/model/snapshot.py
 if not record or record.identity ~= identity then
   return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.generation ~= '' and request.generation ~= record.generation then
   return refused('other_generation')
 end
-if other_scheme(record) then
-  return refused('other_scheme') -- it orders versions differently (R35)
-end
-if level_rule(request, record) ~= '' then
-  return refused(level_rule(request, record)) -- no common protocol level (R36)
-end
 local found, known = member(request.id)
 local proven = known and known.token == request.token
 for _, earlier in ipairs(cjson.decode(request.earlier_tokens)) do
   proven = proven or (known and known.token == earlier)
+end
+local is_member = known and proven
+-- A new node is on standby until the store can judge its release.
+local never_operated = is_member and known.membership == 'standby' and request.generation == ''
+local last_refused = cjson.decode(own._refused_release or '{}')
+
+-- Refuses the node for its release, and leaves a note for `why`, since it becomes no member.
+local function refuse_release(rule, removes)
+  if removes then
+    remove_member(request.id)
+  end
+  local repeats = last_refused.installed == request.installed and now_ms < last_refused.at_ms + REFUSAL_MS
+  pcall(put, {_refused_release = cjson.encode({ -- a store that is full must still refuse the node
+    id = request.id,
+    installed = request.installed,
+    rule = rule,
+    times = text(repeats and last_refused.times + 1 or 1),
+    at_ms = text(now_ms),
+  })})
+  return refused(rule)
+end
+
+-- Returns key and name of the version from which on the cluster's list gives way to the node's (R60).
+local function reverted_version()
+  local key, name = inactive_dispute(record)
+  if not key or record.rollout ~= '' or (record.probation or '') ~= ''
+    or tonumber(record.withdrawn_revision or '0') > tonumber(record.floor_revision) then
+    return nil
+  end
+  for _, other in ipairs(members_listing(key)) do
+    local gives_way = other.id == request.id or (other.observes == '1' and request.observes ~= '1')
+    if not (gives_way or has_freed_name(other)) then
+      return nil
+    end
+  end
+  return key, name
+end
+
+local reverted, reverted_name
+if other_scheme(record) then
+  reverted, reverted_name = reverted_version()
+  if not reverted then
+    return refuse_release('other_scheme', never_operated) -- it orders versions differently (R35)
+  end
+end
+if level_rule(request, record) ~= '' then
+  return refuse_release(level_rule(request, record)) -- no common protocol level (R36)
 end
 if known and not proven and not has_freed_name(known) then
   return refused('name_taken', found)
@@ -37,7 +79,7 @@ local function standby_rule()
     return 'forming'
   elseif request.installed_key < record.acting_key then
     return 'installed_below_acting'
-  elseif request.installed_key < record.floor_key then
+  elseif request.installed_key < record.floor_key and not reverted then
     return 'installed_below_floor'
   elseif request.lowest_key > record.acting_key then
     return 'lowest_above_acting'
@@ -50,18 +92,32 @@ local function standby_rule()
 end
 
 local rule = standby_rule()
-local is_member = known and proven
-local never_operated = is_member and known.membership == 'standby' and request.generation == ''
-if rule == 'installed_below_acting' and never_operated then
-  remove_member(request.id) -- it was on standby until the acting version was known
-  return refused(rule)
-end
--- These rules stop applying by themselves, so even a new node waits on standby.
+-- These rules stop applying by themselves, so even a new node waits on standby. As a member, the previous
+-- release makes the master withdraw a raise (R59).
 local waits = rule == 'forming' or rule == 'downgrade_unconfirmed'
-if rule ~= '' and not waits and not is_member then
-  return refused(rule)
+  or (rule == 'installed_below_floor' and (record.probation or '') == '')
+if (rule ~= '' and not waits and not is_member) or (rule == 'installed_below_acting' and never_operated) then
+  return refuse_release(rule, never_operated)
 end
 
+if reverted then
+  forget_versions(reverted)
+  local revision = text(record.revision + 1)
+  write({
+    revision = revision,
+    scheme = request.scheme,
+    floor = record.acting,
+    floor_key = record.acting_key,
+    floor_revision = revision,
+    prepared = record.acting,
+    prepared_key = record.acting_key,
+    announced_steps = record.floor_key > record.acting_key and '[]' or nil,
+    bake = '',
+  }, 'change forgotten', request.id, reverted_name)
+end
+if rule == '' and last_refused.installed == request.installed then
+  redis.call('HDEL', RECORD, '_refused_release')
+end
 keep_scheme()
 local again = known and known.token == request.token
 local incarnation = again and known.incarnation
@@ -122,6 +178,9 @@ replace_member(known, {
   bake_ms = request.bake_ms,
   ephemeral = request.ephemeral,
   has_woken = has_woken and '1' or '',
+  observes = request.observes,
+  listed = request.listed,
+  listed_key = request.listed_key,
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),

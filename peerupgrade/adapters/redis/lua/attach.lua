@@ -123,6 +123,15 @@ local function merge()
     merged[name] = text(math.max(tonumber(persisted[name]), tonumber(record[name])))
   end
   merged.scheme = latest_scheme(record.scheme, persisted.scheme)
+  local reverted = disputed_version(record.scheme, persisted.scheme)
+  if reverted then -- the older record has a name that was forgotten since (R60)
+    local floor = newest.floor_key > merged.acting_key and {newest.floor, newest.floor_key}
+      or {merged.acting, merged.acting_key}
+    merged.scheme, merged.floor, merged.floor_key = newest.scheme, unpack(floor)
+    if newest == persisted then
+      forget_versions(reverted)
+    end
+  end
   merged.identity = ''
   local before = record.acting
   record = merged
@@ -140,8 +149,15 @@ local function is_excluded()
     and tonumber(joining.incarnation) <= tonumber(excluded.incarnation))
 end
 
+-- True if the node's versions agree with the cluster's, or may once a revert is known (R60). A node that has
+-- just started must be able to verify the store. Any other node must bring the record that the store has lost.
+local function scheme_may_fit(cluster)
+  local brings_it = persisted and tonumber(persisted.revision) > tonumber(cluster.revision)
+  return not other_scheme(cluster) or ((brings_it or joining.membership == 'standby') and inactive_dispute(cluster))
+end
+
 local brings = persisted and (not record or unformed())
-if (brings or record) and other_scheme(brings and persisted or record) then
+if (brings or record) and not scheme_may_fit(brings and persisted or record) then
   return refused('other_scheme') -- it orders versions differently (R35)
 end
 if brings or record then
@@ -187,7 +203,14 @@ elseif joining.membership == 'standby' then
   joining.incarnation = text(incarnations)
 end
 put({_incarnations = text(incarnations)})
-keep_scheme()
+if record.acting == '' or not other_scheme(record) then
+  keep_scheme()
+else -- until its admission decides between the two lists, it counts with the acting version
+  local agreed = joining.installed_key > record.acting_key and {record.acting, record.acting_key}
+    or {joining.installed, joining.installed_key}
+  joining.installed, joining.installed_key = unpack(agreed)
+  joining.listed, joining.listed_key = unpack(agreed)
+end
 joining.verification = own._quarantine_until_ms
 joining.lease_until_ms = lease_until(joining.lease_ms)
 joining.joined_at_ms = again and known.joined_at_ms or text(now_ms)

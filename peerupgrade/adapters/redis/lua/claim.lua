@@ -43,6 +43,8 @@ if own._master_token ~= request.token then
   else
     note_overdue()
   end
+  local _, master = member(request.id)
+  is_routine = master and master.ephemeral == '1'
   write({epoch = text(epoch), master = request.id}, 'master', request.id, '')
 end
 return reply('claimed')

@@ -120,6 +120,7 @@ if new.floor_key ~= record.floor_key then
 end
 local changes_known = is_known() and tonumber(record.level) >= 3 -- all nodes can read a difference
 local rollout = changes_known and request.rollout or nil
+is_routine = request.is_routine == '1'
 local message = write(new, request.kind, record.master, request.inputs, rollout)
 if rollout then
   return {'changed', identity, replicas, message} -- the master gets the same changes as the others

@@ -54,6 +54,7 @@ redis.call('HSET', EXCLUDED, request.id, cjson.encode({
   by_lease = request.token ~= '' and '1' or '',
 }))
 publish(RECORD_CHANNEL, {kind = 'excluded', id = request.id, incarnation = known.incarnation})
+is_routine = known.ephemeral == '1' and request.token ~= ''
 local why = request.id .. ': ' .. request.reason
 if (record.partitions or '1') == '1' and (record.layout or '0') == '0' then
   add_history('excluded', request.by, why, record.acting)

@@ -18,5 +18,6 @@ else
   known.changed_at_ms = text(now_ms)
   put_member(known)
 end
+is_routine = known.ephemeral == '1' or request.linger_ms ~= '0'
 add_history('left', request.id, 'installed ' .. known.installed, record.acting)
 return reply('done')

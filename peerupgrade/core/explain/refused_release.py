@@ -1,0 +1,19 @@
+"""Tells operators about a release that keeps being refused, which is no member and so not listed."""
+
+from __future__ import annotations
+
+from peerupgrade.core.model.rules import rule_text
+from peerupgrade.core.model.snapshot import REFUSAL_MS, Snapshot
+from peerupgrade.wording.sentences import counted
+
+
+def refused_release(snapshot: Snapshot, now_ms: int) -> tuple[str, str, str] | None:
+    """Return the node that was refused a short while ago, the evidence and a remedy; or None."""
+    refused = snapshot.refused_release
+    if refused is None or now_ms >= refused.at_ms + REFUSAL_MS:
+        return None
+    evidence = (
+        f"release {refused.installed} was refused {counted(refused.times, 'time')}, last"
+        f" {max(0, now_ms - refused.at_ms) // 1000} s ago, because {rule_text(refused.rule)}"
+    )
+    return refused.id, evidence, "deploy the current release there; the node's error says more"
