@@ -515,7 +515,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         last_task=_ended(record.task_end if record is not None else None),
         switch_pending=snapshot is not None and is_switch_pending(snapshot, report.now_ms),
         migration_in_doubt=snapshot is not None and is_migration_in_doubt(snapshot, report.now_ms),
-        warnings=(*_mixed_releases(snapshot), *(_warnings(view) if view is not None else ())),
+        warnings=(*_mixed_releases(snapshot), *_warnings(snapshot, view)),
         blockers=_blockers(report.blockers),
     )
 
@@ -526,17 +526,19 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
         yield f"peerupgrade itself is being upgraded: {releases}"
 
 
-def _warnings(view: RolloutView) -> tuple[str, ...]:
+def _warnings(snapshot: Snapshot | None, view: RolloutView | None) -> tuple[str, ...]:
     """Return warnings about the safeguards that the node-by-node upgrade in progress lacks.
 
     For example, the nodes that are still to be upgraded may have no health probe, so that a crash
     would go unnoticed.
     """
+    if snapshot is None or view is None:
+        return ()
     if not view.rollout.phase.goes_forward or view.rollout.kind is RolloutKind.PREPARATION:
         return ()
     pending = (part.member for part in view.members if part.state in ("waiting", "in_progress"))
     version = view.rollout.version if view.rollout.kind.can_be_rolled_back else None
-    return tuple(monitoring_warnings(pending, view.rollout.strategy, version))
+    return tuple(monitoring_warnings(snapshot, pending, view.rollout.strategy, version))
 
 
 def _rollout(view: RolloutView, liveness: Liveness, gossip: GossipView | None) -> upgrade.Rollout:

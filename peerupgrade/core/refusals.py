@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from peerupgrade.core.messages.replies import Refused
 from peerupgrade.core.model.member import Member, health_text, is_healthy
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import first_difference
@@ -86,6 +89,20 @@ def unverified_error() -> RefusedError:
         "the store has restarted, failed over or was wiped, and is not verified yet",
         rule=Rule.UNVERIFIED,
         hint="try again in a few seconds; peerupgrade why shows what it waits for",
+    )
+
+
+def ephemeral_text(names: Collection[str]) -> str:
+    """Say that a rollout or a task does not change these ephemeral nodes."""
+    return f"rollouts and tasks leave ephemeral nodes alone ({join_names(names)})"
+
+
+def ephemeral_error(names: Collection[str]) -> RefusedError:
+    """Return the error for a rollout or a task that would concern only ephemeral nodes."""
+    return RefusedError(
+        ephemeral_text(names),
+        rule=Rule.EPHEMERAL,
+        hint="deploy or restart them with the platform that runs their containers",
     )
 
 

@@ -529,7 +529,7 @@ async def _goal_of_repeated(
     `version`, `left_out` (the nodes to skip) and `prepare_only` (only get the release ready,
     without installing it) describe what the command asked for.
     """
-    if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
+    if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL):
         return None
     upgrade = await client.upgrade()
     if upgrade.live is False:  # the refusal may concern a rollout that this report lacks

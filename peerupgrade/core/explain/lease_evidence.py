@@ -20,7 +20,9 @@ def with_lease_evidence(
     shown = []
     for blocker in blockers:
         member = snapshot.members.get(blocker.subject)
-        if member is None or not member.lease_ms or not blocker.code.has(_ABOUT_MEMBER):
+        if member and member.ephemeral and member.membership is not MembershipState.AWAY:
+            shown.append(_for_container(blocker, member, now_ms))
+        elif member is None or not member.lease_ms or not blocker.code.has(_ABOUT_MEMBER):
             shown.append(blocker)
         elif member.membership is MembershipState.AWAY and member.has_lease_ended(now_ms):
             shown.append(_with_ended_lease(blocker, member, now_ms))
@@ -29,6 +31,21 @@ def with_lease_evidence(
         else:
             shown.append(blocker)
     return shown
+
+
+def _for_container(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
+    """Adapt a blocker to an ephemeral node, which operators neither start nor exclude.
+
+    If its container is gone, the cluster forgets it. If it runs, it would only join again.
+    """
+    blocker = replace(blocker, may_be_gone=False)
+    if blocker.code.has(Trait.MEMBER) and _is_late(member, now_ms):
+        action = "wait: the cluster forgets the container after its lease has ended"
+        return replace(_with_late_renewal(blocker, member, now_ms), action=action, is_passing=True)
+    if blocker.code.has(Trait.UNRESPONSIVE):
+        action = "wait: the cluster forgets a container that is gone; if it hangs, replace it"
+        return replace(blocker, action=action, advises_waiting=True)
+    return blocker
 
 
 def _with_ended_lease(blocker: Blocker, member: Member, now_ms: int) -> Blocker:

@@ -100,7 +100,7 @@ class Member(Struct, frozen=True):
     release: str = ""  # its release of peerupgrade, only for display
     prepares: bool = False  # whether it has a prepare step
     bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
-    ephemeral: Annotated[bool, levels.ANY] = False  # only for display; no rule reads it
+    ephemeral: Annotated[bool, levels.ANY] = False  # whether a platform replaces it, not a rollout
     # The sequence number of its latest request. Older requests that arrive late are refused.
     number: int = 0
     # The id of the last quarantine of the store in which it has sent its saved state.

@@ -111,6 +111,7 @@ class Rule(Described):
         "partitions_in_use",
         "The store has forgotten an earlier move to as many partitions, whose records remain.",
     )
+    EPHEMERAL = "ephemeral", "Only ephemeral nodes are concerned, and their platform replaces them."
     NOTHING_TO_DO = "nothing_to_do", "Every node has the version already."
     NOTHING_TO_RETRY = "nothing_to_retry", "No step of the node has failed."
     NOTHING_TO_ROLL_BACK = "nothing_to_roll_back", "No node has the version of the last rollout."

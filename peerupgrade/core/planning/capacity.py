@@ -13,7 +13,7 @@ from peerupgrade.core.model.service import is_unconfirmed
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.planning.forecast import After, Batch
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.rollout.members import turn_order
+from peerupgrade.core.rollout.members import takes_part, turn_order
 
 
 class PlannedNode(Struct, frozen=True):
@@ -48,11 +48,11 @@ class Zone(Struct, frozen=True):
 
 
 def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]:
-    """Describe every member for the plan of an upgrade, in the order of the rollout."""
+    """Describe every member that takes part in a planned rollout, in the order of its turns."""
     record, others = snapshot.record, len(snapshot.members) > 1
     master, unreachable = record.master if record is not None else "", request.liveness.unreachable
     nodes = []
-    for member in snapshot.members.values():
+    for member in filter(takes_part, snapshot.members.values()):
         away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)
         is_lost = member.id in unreachable or member.has_lease_ended(snapshot.now_ms)
         reachable = away or not is_lost

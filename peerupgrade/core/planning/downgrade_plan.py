@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.planning.forecast import forecast_rollout
-from peerupgrade.core.planning.risks import monitoring_warnings
+from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
 from peerupgrade.core.raising.downgrade import Obstacle
 from peerupgrade.core.rollout.downgrade import StartDowngrade, new_downgrade, rollout_obstacles
+from peerupgrade.core.rollout.members import takes_part
 
 
 class DowngradePlan(Struct, frozen=True):
@@ -44,4 +45,13 @@ def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan
     batches = forecast_rollout(replace(snapshot, record=lowered), rollout, 0).batches
     order = tuple(name for batch in batches for name in batch.members)
     members = [snapshot.members[name] for name in order]
-    return DowngradePlan(obstacles, order, monitoring_warnings(members, rollout.strategy, None))
+    left_alone = [
+        member.id
+        for member in snapshot.members.values()
+        if not takes_part(member) and member.installed > rollout.version
+    ]
+    warnings = (
+        *monitoring_warnings(snapshot, members, rollout.strategy, None),
+        *platform_warnings(left_alone if order else (), rollout.version),
+    )
+    return DowngradePlan(obstacles, order, warnings)

@@ -25,11 +25,13 @@ from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.forecast import Batch, forecast_rollout
 from peerupgrade.core.planning.migrations import PlannedConversion, PlannedHooks
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.planning.risks import monitoring_warnings
+from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
 from peerupgrade.core.raising.blockers import hold_ended
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import nothing_to_do
+from peerupgrade.core.refusals import ephemeral_error
 from peerupgrade.core.rollout.commands import StartRollout, new_rollout
+from peerupgrade.core.rollout.members import takes_part
 
 ANY_VERSION = Version("0", "0")  # for an unknown lowest supported version
 
@@ -129,8 +131,13 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     intermediate = blockers.intermediate_version(record, version, supported) if order else None
     own = blockers.refusal_blockers(record, version, supported, intermediate, waits=bool(order))
     own += blockers.visible_failures(request, nodes)
-    if nodes and not (order or own):
-        own = [nothing_to_do(version, [node.member.id for node in lacking])]
+    left_alone = [
+        member.id
+        for member in snapshot.members.values()
+        if not takes_part(member) and not member.installed.satisfies(version)
+    ]
+    if snapshot.members and not (order or own):
+        own = [_nothing_to_do(version, [node.member.id for node in lacking], left_alone)]
     upgraded = () if is_rollback else [node.member for node in order]
     return Plan(
         version=version,
@@ -154,6 +161,14 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         blockers=blockers.plan_blockers(snapshot, request, own, rollout),
         warnings=(
             *capacity.capacity_warnings(nodes, groups, budget),
-            *monitoring_warnings(upgraded, strategy, version),
+            *monitoring_warnings(snapshot, upgraded, strategy, version),
+            *platform_warnings(left_alone if order else (), version),
         ),
     )
+
+
+def _nothing_to_do(version: Version, skipped: list[str], left_alone: list[str]) -> Blocker:
+    if skipped or not left_alone:
+        return nothing_to_do(version, skipped)
+    refusal = ephemeral_error(left_alone)
+    return Blocker(nothing_to_do.code, "", 0, refusal.message, refusal.hint)

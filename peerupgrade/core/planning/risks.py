@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.planning.forecast import asked_bake_ms
+from peerupgrade.core.refusals import ephemeral_text
 
 
 def monitoring_warnings(
-    members: Iterable[Member], strategy: Strategy, version: Version | None
+    snapshot: Snapshot, members: Iterable[Member], strategy: Strategy, version: Version | None
 ) -> tuple[str, ...]:
     """Return warnings about the safeguards that a planned rollout lacks.
 
@@ -31,9 +34,16 @@ def monitoring_warnings(
             "no soak time: the next node is drained as soon as the last one is back; --soak 10s"
             " leaves time to notice a crash"
         )
-    if upgraded and version is not None and not strategy.delays_raise:
+    if upgraded and version is not None and not (strategy.delays_raise or asked_bake_ms(snapshot)):
         warnings.append(
             f"no bake time: the acting version rises as soon as the last node has {version}, and"
             " what is written after that can make a rollback impossible; --bake 10m delays it"
         )
     return tuple(warnings)
+
+
+def platform_warnings(names: Collection[str], version: Version) -> tuple[str, ...]:
+    """Return a warning if there are ephemeral nodes, `names`, that need `version` as well."""
+    if not names:
+        return ()
+    return (f"{ephemeral_text(names)}: deploy {version} there with their platform",)

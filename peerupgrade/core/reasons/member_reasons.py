@@ -51,6 +51,8 @@ def older_version(
             f"install one version everywhere: peerupgrade rollback {member.installed}; or:"
             f" peerupgrade upgrade start {highest}"
         )
+    if member.ephemeral:
+        action = "let the platform finish its deploy, which must include workers and cron jobs"
     return Blocker(
         older_version.code,
         member.id,
@@ -69,13 +71,16 @@ def suspended(name: str, evidence: str, remedy: str, since_ms: int) -> Blocker:
 
 def below_acting(record: ClusterRecord, member: Member) -> Blocker:
     """Return the blocker for a member whose release is older than the acting version."""
+    action = f"install {record.acting} or newer on {member.id}"
+    if member.ephemeral:
+        action = f"let the platform replace it by a container with {record.acting} or newer"
     return Blocker(
         suspended.code,
         member.id,
         member.changed_at_ms,
         f"{member.id} does not operate: it has {member.installed} installed, and the cluster acts"
         f" at {record.acting}",
-        f"install {record.acting} or newer on {member.id}",
+        action,
         may_be_gone=True,
     )
 

@@ -16,6 +16,7 @@ from peerupgrade.core.rollout.members import (
     impaired_names,
     is_rolling_back,
     names_in_turn,
+    rollout_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.stages import upgrades_left
@@ -77,7 +78,7 @@ def has_too_many_failures(rollout: Rollout) -> bool:
 def rollout_budget(snapshot: RolloutSnapshot) -> int:
     """Return how many members the current rollout allows to be down at the same time."""
     record = snapshot.record
-    return record.rollout.strategy.budget_for(len(snapshot.members))
+    return record.rollout.strategy.budget_for(len(rollout_names(snapshot)))
 
 
 def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:

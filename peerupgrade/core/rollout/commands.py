@@ -7,6 +7,7 @@ record has changed since. The master then acts on the new record; see `transitio
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Collection
 from typing import TypeAlias, assert_never
 
 from msgspec import Struct
@@ -23,6 +24,7 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
@@ -42,7 +44,7 @@ from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.reasons.rollout_reasons import abort_command, how_to_end, in_progress
-from peerupgrade.core.refusals import version_message
+from peerupgrade.core.refusals import ephemeral_error, version_message
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
@@ -59,12 +61,14 @@ from peerupgrade.core.rollout.changes import (
 )
 from peerupgrade.core.rollout.downgrade import StartDowngrade, start_downgrade
 from peerupgrade.core.rollout.members import (
+    are_all_left_alone,
     changed_members,
     failed_after_upgrade,
     has_version_back,
     nodes_left,
     passed_by_raise,
     pending_members,
+    takes_part,
     target_version,
 )
 from peerupgrade.core.rollout.preparation import failed_preparations, retry_preparations
@@ -310,6 +314,7 @@ def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTa
     check_has_effect(rollout, changes_of(command.strategy))
     rollout = leave_out(snapshot, rollout, command.skip)
     if not pending_members(with_rollout(snapshot, rollout)):
+        _check_takes_part(snapshot.members.values())
         raise RefusedError(
             "every node is skipped", rule=Rule.NOTHING_TO_DO, hint="skip fewer nodes"
         )
@@ -328,8 +333,10 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
         )
     require_level(snapshot, *command.strategy.needs_level())
     rollout = new_rollout(snapshot, record, command)
-    all_have_it = all(member.installed.satisfies(version) for member in snapshot.members.values())
-    if all_have_it and rollout.phase.goes_forward:
+    lacking = [
+        member for member in snapshot.members.values() if not member.installed.satisfies(version)
+    ]
+    if not lacking and rollout.phase.goes_forward:
         raise RefusedError(
             f"every member has {version} or newer",
             rule=Rule.NOTHING_TO_DO,
@@ -338,12 +345,18 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
         )
     _check_supported(snapshot, record, version, command.lowest)
     if not pending_members(with_rollout(snapshot, rollout)):
+        _check_takes_part(lacking)
         raise RefusedError(
             f"every node that lacks {version} is skipped",
             rule=Rule.NOTHING_TO_DO,
             hint="skip fewer nodes",
         )
     return _only_preparing(snapshot, rollout) if command.prepare_only else rollout
+
+
+def _check_takes_part(members: Collection[Member]) -> None:
+    if are_all_left_alone(members):
+        raise ephemeral_error([member.id for member in members])
 
 
 def _candidate_hint(newer: Version, version: Version) -> str:
@@ -360,7 +373,7 @@ def _candidate_hint(newer: Version, version: Version) -> str:
 
 
 def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    can_prepare = any(member.prepares for member in snapshot.members.values())
+    can_prepare = any(member.prepares for member in filter(takes_part, snapshot.members.values()))
     if not (rollout.phase.goes_forward and can_prepare):
         raise RefusedError(
             f"no node has to prepare {rollout.version}",
@@ -391,7 +404,7 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
 def _rollback_to(
     snapshot: FormedSnapshot, record: ClusterRecord, command: StartRollout
 ) -> Rollout | None:
-    version, members = command.version, snapshot.members.values()
+    version, members = command.version, filter(takes_part, snapshot.members.values())
     last = record.rollout_end
     if last is None:
         return None

@@ -36,7 +36,9 @@ from peerupgrade.core.raising.downgrade import (
 )
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.reasons.rollout_reasons import abort_command, in_progress
+from peerupgrade.core.refusals import ephemeral_text
 from peerupgrade.core.rollout.changes import changes_of, check_has_effect, leave_out
+from peerupgrade.core.rollout.members import are_all_left_alone, takes_part
 from peerupgrade.errors import RefusedError
 
 
@@ -84,7 +86,7 @@ def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout)
     peerupgrade must be new enough to wait for that step as master.
     """
     return record.level >= levels.PREPARED_DOWNGRADES and any(
-        member.prepares and member.id not in rollout.skipped_set
+        member.prepares and takes_part(member) and member.id not in rollout.skipped_set
         for member in snapshot.members.values()
     )
 
@@ -135,8 +137,14 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
     except RefusedError as refusal:
         hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.hint))
-    newer = {member.id for member in snapshot.members.values() if member.installed > version}
-    if newer <= set(command.skip):
+    newer = [member for member in snapshot.members.values() if member.installed > version]
+    if are_all_left_alone(newer):
+        remedy = "roll back with the platform that runs their containers"
+        if version < record.acting:
+            remedy = f"run `peerupgrade downgrade start {version}`, and then {remedy}"
+        evidence = ephemeral_text([member.id for member in newer])
+        hindrances.append(Obstacle(Rule.EPHEMERAL, evidence, remedy))
+    elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"
         if newer:
             evidence = f"every node with a newer version than {version} is skipped"

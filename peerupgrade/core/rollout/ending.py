@@ -20,6 +20,7 @@ from peerupgrade.core.rollout.members import (
     is_work_of,
     members_not_back,
     pending_names,
+    rollout_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.preparation import has_prepared, unprepared_names
@@ -172,9 +173,7 @@ def _are_all_left_out(snapshot: Snapshot, rollout: Rollout) -> bool:
     """True if a rollout has skipped some members, and has changed none of the others."""
     if not rollout.skipped:
         return False
-    others = (
-        member for member in snapshot.members.values() if member.id not in rollout.skipped_set
-    )
+    others = (snapshot.members[name] for name in rollout_names(snapshot) - rollout.skipped_set)
     if rollout.kind is RolloutKind.PREPARATION:
         return not any(member.prepares and has_prepared(rollout, member) for member in others)
     # A member that has started since may have got the release by hand, or have replaced another.

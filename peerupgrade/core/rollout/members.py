@@ -37,6 +37,33 @@ _DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,15})?")
 _Rank: TypeAlias = tuple[bool, bool, NaturalKey, tuple[bool, float, NaturalKey], str, NaturalKey]
 
 
+def takes_part(member: Member) -> bool:
+    """True if rollouts and tasks may take this member down.
+
+    An ephemeral node is replaced by its platform. It would be drained, and then wait for an
+    installation or a restart that never comes.
+    """
+    return not member.ephemeral
+
+
+def are_all_left_alone(members: Collection[Member]) -> bool:
+    """True if there are such members, and no rollout may take any of them down."""
+    return bool(members) and not any(map(takes_part, members))
+
+
+@once_for_each
+def rollout_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that the current rollout lists, and that its percentages refer to."""
+    # A master with an older release of peerupgrade gives turns to ephemeral nodes, too.
+    in_turn = [name for name in names_in_turn(snapshot) if name in snapshot.members]
+    listed = groups.names_where(snapshot, _is_listed)
+    return listed if listed.issuperset(in_turn) else listed.union(in_turn)
+
+
+def _is_listed(member: Member) -> bool:
+    return takes_part(member) or member.turn_progress is not None
+
+
 def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, NaturalKey]:
     """Return the key that sorts members into the order in which a rollout upgrades them.
 
@@ -140,6 +167,8 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
         if passed_by_raise(record, rollout, [member]) is not None:  # mutant: return behind
             return False  # a member has restored a raise that the store had lost
         return not has_version_back(rollout, member)
+    if not takes_part(member):
+        return False
     match rollout.kind:
         case RolloutKind.RESTART | RolloutKind.TASK:
             has_begun = _is_in(rollout, member.turn_progress)

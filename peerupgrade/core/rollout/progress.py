@@ -21,6 +21,7 @@ from peerupgrade.core.rollout.members import (
     needs_turn,
     parse_id,
     pending_names,
+    rollout_names,
     turn_order,
 )
 from peerupgrade.core.rollout.preparation import has_prepared
@@ -62,7 +63,7 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
     record = snapshot.record
     rollout = record.rollout
     members = sorted(
-        snapshot.members.values(),
+        (snapshot.members[name] for name in rollout_names(snapshot)),
         key=lambda member: turn_order(member, record.master, rollout.strategy),
     )
     waiting = pending_names(snapshot)
@@ -110,7 +111,7 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
     left_out = (rollout.skipped_set & members.keys()) - waiting - in_turn
     skipped = sum(needs_turn(record, rollout, members[name]) for name in left_out)
     states = Counter(waiting=len(waiting), in_progress=len(in_turn), skipped=skipped)
-    return states + Counter(done=len(members) - states.total())
+    return states + Counter(done=len(rollout_names(snapshot)) - states.total())
 
 
 def _part(

@@ -7,7 +7,12 @@ from msgspec.structs import replace
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.stages import RolloutStage, parse_stages
-from peerupgrade.core.rollout.members import last_joined_ms, pending_names, upgraded_names
+from peerupgrade.core.rollout.members import (
+    last_joined_ms,
+    pending_names,
+    rollout_names,
+    upgraded_names,
+)
 
 
 def current_stage(rollout: Rollout) -> RolloutStage | None:
@@ -25,9 +30,9 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
     A stage is a number or percentage of members after which the rollout waits. If no stage is left,
     the result is the size of the cluster.
     """
-    stage, members = current_stage(rollout), len(snapshot.members)
+    stage, members = current_stage(rollout), len(rollout_names(snapshot))
     if stage is None:
-        return members
+        return len(snapshot.members)
     return max(0, stage.size_for(members) - len(upgraded_names(snapshot)))
 
 
@@ -61,7 +66,7 @@ def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:
 
     A stage is a number or percentage of members after which the rollout waits.
     """
-    have, members = len(upgraded_names(snapshot)), len(snapshot.members)
+    have, members = len(upgraded_names(snapshot)), len(rollout_names(snapshot))
     stages = parse_stages(rollout.strategy.stages)
     done = rollout.stages_done
     while done < len(stages) and stages[done].size_for(members) <= have:
