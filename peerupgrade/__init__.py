@@ -2,7 +2,8 @@
 
 For example:
 
-    async with Node(Settings(name="a", installed="2.0", store="redis://...")) as node:
+    settings = Settings(name="a", cluster="shop", installed="2.0", store="redis://...")
+    async with Node(settings) as node:
         if node.is_active("2.0"):
             ...
 

@@ -229,6 +229,7 @@ def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
                 before=entry.get("before") or None,
                 after=entry.get("after") or None,
                 inputs=entry.get("inputs", ""),
+                routine=bool(entry.get("routine")),
             )
             for entry in entries
         )

@@ -48,6 +48,7 @@ from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, Changes, Strategy
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.deployment import can_deploy
@@ -266,9 +267,12 @@ class Handlers:
 
     @_answers(Contract.can_deploy)
     async def _can_deploy(self, request: requests.Versions) -> upgrade.Deployment:
-        versions = self._view.scheme.parse_supported(request.version, request.lowest_supported)
+        with _unusable():
+            listed = None if request.changes is None else parse_changes(request.changes)
+        scheme = listed or await self._view.read_scheme()
+        versions = scheme.parse_supported(request.version, request.lowest_supported)
         report = await self._view.report()
-        deployment = can_deploy(_live_snapshot(report), *versions)
+        deployment = can_deploy(_live_snapshot(report), *versions, listed)
         return responses.deployment_response(report, versions, deployment)
 
     # --- members ----------------------------------------------------------------------------------
@@ -370,7 +374,7 @@ class Handlers:
 
     @_answers(Contract.skip_migration)
     async def _skip_migration(self, request: requests.SkipMigration) -> status.ClusterRecord:
-        version = self._view.scheme.parse(request.version)
+        version = (await self._view.read_scheme()).parse(request.version)
         skip = SkipMigration(version, request.name, request.by, request.reason)
         return _changed(await self._view.submit(skip))
 
@@ -458,7 +462,7 @@ class Handlers:
             list of warnings. There is a warning if the node's `lowest_supported_command` fails,
             perhaps because the release is not downloaded yet.
         """
-        scheme = self._view.scheme
+        scheme = await self._view.read_scheme()
         if lowest:
             return *scheme.parse_supported(version, lowest), []
         parsed = scheme.parse(version)
@@ -532,7 +536,7 @@ class Handlers:
 
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
-        command, report = self._downgrade(request, by=""), await self._view.report()
+        command, report = await self._downgrade(request, by=""), await self._view.report()
         snapshot, strategy = _live_snapshot(report), command.strategy if request.install else None
         plan = (
             plan_downgrade(snapshot, command)
@@ -543,14 +547,14 @@ class Handlers:
 
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
-        command = self._downgrade(request, request.by, request.reason)
+        command = await self._downgrade(request, request.by, request.reason)
         only_acting = RequestDowngrade(command.version, request.by, request.reason)
         return _changed(await self._view.run_command(command if request.install else only_acting))
 
-    def _downgrade(
+    async def _downgrade(
         self, request: requests.PlanDowngrade, by: str, reason: str = ""
     ) -> StartDowngrade:
-        version = self._view.scheme.parse(request.version)
+        version = (await self._view.read_scheme()).parse(request.version)
         strategy = _strategy(request.strategy)
         return StartDowngrade(version, by, reason, strategy, request.skip)
 

@@ -31,6 +31,7 @@ from peerupgrade.settings import is_loopback, split_address
 _BODY_BYTES_MAX = 64 * 1024
 _KEEP_ALIVE_S = 15.0
 _SHUTDOWN_S = 1.0
+_URL_BYTES_MAX = 64 * 1024  # a query may have the whole list of a release's changes
 
 
 def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.Application:
@@ -228,7 +229,9 @@ class HttpServer:
         self._certificate = certificate
         host, _ = split_address(listen)
         app = make_app(view, tokens, is_loopback(host))
-        self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=_SHUTDOWN_S)
+        self._runner = web.AppRunner(
+            app, access_log=None, shutdown_timeout=_SHUTDOWN_S, max_line_size=_URL_BYTES_MAX
+        )
 
     async def start(self) -> str:
         """Start listening and answering requests, and return the server's base URL.

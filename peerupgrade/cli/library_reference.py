@@ -112,7 +112,7 @@ def _members(kind: type) -> Iterator[tuple[str, Any]]:
 
 
 def _settings(kind: Any, import_line: str) -> Iterator[str]:
-    yield _code(f'{import_line}Settings(name="web-1", installed="2.0", ...)')
+    yield _code(f'{import_line}Settings(name="web-1", cluster="shop", installed="2.0", ...)')
     links = (f"[`{field.name}`](settings.md#{field.name})" for field in dataclasses.fields(kind))
     yield "The settings of a node, which cannot be changed later. All are keyword arguments:"
     yield f"{', '.join(links)}."

@@ -9,7 +9,7 @@ from peerupgrade.core.model.member import Member, health_text, is_healthy
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.schemes import first_difference
+from peerupgrade.core.model.schemes import first_difference, have_nothing_in_common
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import RefusedError
 
@@ -19,6 +19,10 @@ VERSION_RULES = (
     Rule.LOWEST_ABOVE_ACTING,
     Rule.LOWEST_ABOVE_DATA,
     Rule.DOWNGRADE_UNCONFIRMED,
+)
+# Two applications that share a store and keep the default name meet in one cluster.
+_OWN_CLUSTER = (
+    "if this is another application, give it a name of its own with the setting cluster. Otherwise,"
 )
 
 
@@ -33,6 +37,9 @@ def refusal_error(
     rule, record = refused.rule, refused.view.record
     if rule in VERSION_RULES:
         message, hint = version_message(rule, record, f"node {node_id!r}", installed, lowest)
+        if record is not None and have_nothing_in_common(scheme, record.scheme):
+            message += ", and the node has none of the cluster's changes"
+            hint = f"{_OWN_CLUSTER} {hint}"
     elif rule == Rule.OTHER_SCHEME and record is not None:
         message, hint = scheme_message(f"node {node_id!r} is not admitted", scheme, record.scheme)
     elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH) and record is not None:
@@ -40,6 +47,17 @@ def refusal_error(
     else:
         message, hint = _message(refused, node_id)
     return RefusedError(message, rule=rule, hint=hint)
+
+
+def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
+    """True if nothing shows that a node with this version scheme runs the cluster's application.
+
+    An empty list of changes fits every cluster. It counts as the application's own previous release
+    only while the cluster's latest upgrade is the one from that empty list.
+    """
+    upgrades = (upgrade for upgrade in (record.upgrade, record.completion) if upgrade is not None)
+    was_previous = any(upgrade.before == "0" for upgrade in upgrades)
+    return not was_previous and have_nothing_in_common(scheme, record.scheme)
 
 
 def _level_message(rule: str, node_id: str, level: int) -> tuple[str, str]:
@@ -194,7 +212,7 @@ def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
     if name != wanted:
         return (
             f"{outcome}: its version_scheme is {name}, the cluster's is {wanted}",
-            f"set version_scheme to {wanted}: the scheme of a cluster never changes",
+            f"{_OWN_CLUSTER} set version_scheme to {wanted}: the scheme of a cluster never changes",
         )
     why = "its version_list differs from the cluster's"
     hint = "use the same version_list on all nodes, and only append to it or drop its oldest lines"
@@ -205,6 +223,8 @@ def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
         hint += (
             f". The same holds for changes: list {theirs} before {ours}, even if it was reverted"
         )
+    if have_nothing_in_common(own, cluster):
+        why, hint = f"{why}, and the lists have no name in common", f"{_OWN_CLUSTER} {hint}"
     return f"{outcome}: {why}", hint
 
 

@@ -40,7 +40,7 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.schemes import Scheme
+from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible, latest_scheme, parse_scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
@@ -112,11 +112,6 @@ class Operations:
     _last_snapshot: Snapshot | None = field(default=None, init=False)
     _last_snapshot_at_ms: int = field(default=0, init=False)
     _store_failing_since_s: float | None = field(default=None, init=False)
-
-    @property
-    def scheme(self) -> Scheme:
-        """The rules by which the cluster parses and compares versions."""
-        return self.versions.scheme
 
     @property
     def _name(self) -> str:
@@ -343,6 +338,23 @@ class Operations:
         assert isinstance(reply, replies.Failed)
         return None, reply
 
+    async def read_scheme(self) -> Scheme:
+        """Return the version scheme by which the requests of operators are read.
+
+        Any deploy can bring new names of changes, which only the store may know. A member with a
+        `version_list` keeps to that file, because it could not install a version that is missing
+        there.
+        """
+        own, is_member = self.versions.scheme, self.core.config.joins
+        if own.name != LIST or (is_member and not own.are_changes):
+            return own
+        snapshot = (await self._read_store())[0] or self._last_snapshot
+        if snapshot is None or snapshot.record is None:
+            return own
+        stored = snapshot.record.scheme
+        is_ahead = are_compatible(own.text, stored) and latest_scheme(own.text, stored) == own.text
+        return own if is_member and is_ahead else parse_scheme(stored)
+
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the cluster's history, newest first.
 
@@ -559,7 +571,7 @@ class Operations:
             UnavailableError: The store does not answer.
             VersionError: The version cannot be read.
         """
-        wanted, report = self.scheme.parse(version), await self.report()
+        wanted, report = (await self.read_scheme()).parse(version), await self.report()
         if not report.live or report.snapshot is None:
             raise UnavailableError("the records cannot be read", hint=report.note)
         stored, views = report.snapshot.whole_collections, report.snapshot.parts

@@ -189,6 +189,7 @@ const REASON = { name: "reason", label: "Reason, for the history", required: tru
 const ACTIONS = {
   hold: ["Hold the acting version", "v1/hold", "No node switches to a newer version until an operator releases the hold.", REASON],
   release: ["Release the hold", "v1/release", "The acting version may rise again.", REASON],
+  endBake: ["End the bake time", "v1/bake/end", "The acting version rises without waiting any longer. From then on, the previous release is refused.", REASON],
   start: ["Start a rollout", "v1/upgrade/start", "Every node is taken down, upgraded and brought back, in the order of the plan.",
     { name: "version", label: "Version to install", required: true }, { name: "strategy.budget", label: "Nodes that may be down at the same time", value: STRATEGY.budget, type: "number", min: 1 },
     { name: "strategy.soak_s", label: "Seconds that an upgraded node must run before the next one is taken down", value: STRATEGY.soak_s, type: "number", min: 0 },
@@ -266,8 +267,8 @@ async function ask(path, form, names) {
 
 /** Show the entry that an action has left in the history. */
 async function report(title) {
-  const { entries } = await call("v1/history?count=1");
-  const entry = entries[0];
+  const { entries } = await call("v1/history?count=20");
+  const entry = entries.find((one) => !one.routine);
   tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${entry.by}, revision ${entry.revision}.` : ""}`);
 }
 
@@ -369,6 +370,11 @@ function progress() {
     h("progress", { max: 1, value: share, "aria-label": title }));
 }
 
+/** Ephemeral nodes, whose policy is "serve", are replaced by their platform. Rollouts leave them alone. */
+const canRollOut = () => sorted().some((one) => one.policy !== "serve");
+
+const bakeButton = ({ bake }) => (bake && !bake.is_over ? actionButton("endBake") : null);
+
 const rolloutButtons = (rollout) => [actionButton(rollout.pause ? "resume" : "pause"), actionButton("abort")];
 
 /** The tile of a member. `turn` is its place in the rollout, if there is one. */
@@ -468,7 +474,7 @@ const DRAWN = {
       versions(),
       part("nodes", progress(),
         h("div", { class: "heading", "data-key": "heading" }, h("h2", {}, nodes(members.length)),
-          buttons(rollout ? rolloutButtons(rollout) : actionButton("start"), actionButton(cluster.hold ? "release" : "hold"))),
+          buttons(rollout ? rolloutButtons(rollout) : canRollOut() ? actionButton("start") : null, bakeButton(cluster), actionButton(cluster.hold ? "release" : "hold"))),
         tiles(members)),
       concerns(),
       part("details", h("h2", {}, "Details"),
@@ -483,10 +489,11 @@ const DRAWN = {
     if (!rollout) return [h("p", {}, "No rollout is in progress."), ended,
       last || task ? timeline() : null,
       task && h("p", {}, `Last task: ${task.task}, ${task.outcome} at ${moment(task.ended_at_ms)}, took ${span(task.duration_s)}.`),
-      buttons(actionButton("start"), actionButton("restart"))];
+      canRollOut() ? buttons(actionButton("start"), actionButton("restart"))
+        : h("p", {}, "No member takes part in rollouts. Ephemeral nodes are deployed and restarted by their platform.")];
     const chosen = Object.entries(rollout.strategy || {}).filter(([, value]) => value && value.length !== 0);
     return [
-      part("nodes", progress(), buttons(rolloutButtons(rollout)),
+      part("nodes", progress(), buttons(rolloutButtons(rollout), bakeButton(state.cluster)),
         facts([["Started", `${since(rollout.started_at_ms)} ago, by ${rollout.by}`], ["Paused by", rollout.pause?.by], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]])),
       concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(),
       part("order", h("h2", {}, "Nodes, in their order"), rolloutTable(rollout.members)),
@@ -527,12 +534,15 @@ const DRAWN = {
     if (!state.history) return [h("p", {}, "Loading ...")];
     const chosen = view().detail;
     const wanted = state.filter.toLowerCase();
-    const found = state.history.filter((one) => chosen ? one.id === chosen : `${one.kind} ${one.by} ${one.inputs}`.toLowerCase().includes(wanted));
+    const matches = (one) => (wanted ? `${one.kind} ${one.by} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
+    const found = state.history.filter((one) => (chosen ? one.id === chosen : matches(one)));
+    const hidesSome = !chosen && !wanted && found.length < state.history.length;
     const why = ({ id, inputs }) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
     const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one)]);
     return [
       chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : filterField("Find entries"),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),
+      hidesSome ? h("p", { class: "dim" }, "Ephemeral nodes that came and went are left out. A search finds them, too.") : null,
       buttons(h("button", { type: "button", click: () => save("history.json", "application/json", JSON.stringify(found, null, 2)) }, "Save as JSON")),
     ];
   },

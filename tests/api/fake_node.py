@@ -246,6 +246,9 @@ class FakeNode:
             yield self.the_report
             await asyncio.sleep(0.02)
 
+    async def read_scheme(self):
+        return self.scheme
+
     async def history(self, count):
         self._fail()
         return self.entries[:count]

@@ -15,6 +15,7 @@ from peerupgrade.cli.options.store import without_password
 from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.errors import ExitCode
+from peerupgrade.runtime.visitor import Visitor
 
 
 async def command(*words, **variables):
@@ -55,6 +56,22 @@ async def test_logs_of_another_machine_say_what_to_set(tmp_path, monkeypatch):
         said = await command("upgrade", "logs", "a", PEERUPGRADE_STORE=server.url)
     assert "a runs on another machine" in said.stderr
     assert "listen = " in said.stderr
+
+
+@pytest.mark.asyncio
+async def test_a_page_that_was_opened_earlier_learns_new_changes(tmp_path):
+    def container(*changes):
+        return Node(Settings(store=server.url, ephemeral=True, changes=changes, quarantine_s=0))
+
+    async with EmbeddedServer(tmp_path / "store") as server, container("titles") as old:
+        page = Visitor(server.url, "default")
+        await asyncio.to_thread(page.start_in_thread)
+        try:
+            async with container("titles", "cents"):
+                assert (await page.client().can_deploy(version="cents", lowest_supported="0")).ok
+                assert (await old.operations.read_scheme()).releases == ("titles", "cents")
+        finally:
+            await asyncio.to_thread(page.stop_thread)
 
 
 def test_wrong_settings_do_not_change_the_exit_code(run, monkeypatch):

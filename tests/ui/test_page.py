@@ -16,6 +16,8 @@ from peerupgrade.api.rollout_picture import COLOURS
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.requests import SetHold
+from peerupgrade.core.model.record import Bake
+from peerupgrade.core.raising.bake import EndBake
 from peerupgrade.core.rollout.commands import AbortRollout
 from peerupgrade.ui import asset
 from tests.cli.test_older_agents import busy
@@ -121,6 +123,27 @@ def test_it_shows_changes_as_they_happen(open_page, node, url):
     page.wait_for_selector("td:text-is('n2')", state="detached")
     node.store_is_away()
     page.wait_for_selector("#connection.lost >> text=the store does not answer")
+
+
+def test_containers_get_no_rollout_and_their_bake_time_can_be_ended(open_page, node, url):
+    bake = Bake(MEMBERS["n2"].installed, NOW_MS, NOW_MS + 900_000)
+    containers = {name: replace(one, ephemeral=True) for name, one in MEMBERS.items()}
+    node.knows(record=replace(RECORD, bake=bake), members=containers)
+    node.entries = [*[{"kind": "left", "by": "job", "routine": "1"}] * 200, {"kind": "raised"}]
+    page = open_page(f"{url}/ui#token=secret")
+    page.click("button:text('End the bake time')")
+    page.fill("[name=by]", "ann")
+    page.fill("[name=reason]", "fine")
+    page.click("dialog button.main")
+    page.wait_for_selector("text=End the bake time: done")
+    assert node.asked == [EndBake("ann", "fine")]
+    assert "Start a rollout" not in text(page)
+    page.click("nav >> text=Rollout")
+    page.wait_for_selector("text=by their platform")
+    assert "Restart all nodes" not in text(page)
+    page.click("nav >> text=History")
+    page.wait_for_selector("td:text-is('raised')")
+    assert "job" not in text(page)
 
 
 def test_texts_of_the_cluster_are_never_markup(open_page, node, url):

@@ -92,6 +92,9 @@ class ExcludedMember(Response, frozen=True, kw_only=True):
 
     Each time that a node registers with the cluster, it gets a number, its `incarnation`. The
     registration with the number given here is never admitted again.
+
+    Attributes:
+        by_lease: Whether the master removed it because its lease had ended.
     """
 
     name: str = ""
@@ -100,6 +103,7 @@ class ExcludedMember(Response, frozen=True, kw_only=True):
     reason: str = ""
     at: str | None = None
     at_ms: int | None = None
+    by_lease: bool = False
 
 
 class Slot(Response, frozen=True, kw_only=True):

@@ -61,6 +61,9 @@ class GuidePage(Request, frozen=True, kw_only=True):
 # --- the cluster and its acting version -----------------------------------------------------------
 
 
+HISTORY_PAGE_MAX = 1000
+
+
 class HistoryPage(Request, frozen=True, kw_only=True):
     """A request for the latest changes in the cluster's history.
 
@@ -68,7 +71,7 @@ class HistoryPage(Request, frozen=True, kw_only=True):
         count: The maximum number of entries, newest first.
     """
 
-    count: Annotated[int, Meta(ge=1, le=1000)] = 20
+    count: Annotated[int, Meta(ge=1, le=HISTORY_PAGE_MAX)] = 20
 
 
 class RaiseOf(Request, frozen=True, kw_only=True):
@@ -141,11 +144,15 @@ class RemoveFreeze(Request, frozen=True, kw_only=True):
 class Versions(Request, frozen=True, kw_only=True):
     """A request to check whether a node with the installed version `version` would be admitted.
 
-    `lowest_supported` is the oldest version that this release can work with.
+    Attributes:
+        lowest_supported: The oldest version that this release can work with.
+        changes: The release's setting `changes`, separated by commas, if it has that setting. The
+            two versions are then names from this list, or "0".
     """
 
     version: VersionText
     lowest_supported: VersionText
+    changes: str | None = None
 
 
 class ExcludeMember(Request, frozen=True, kw_only=True):

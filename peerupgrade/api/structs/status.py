@@ -356,6 +356,7 @@ class HistoryEntry(Response, frozen=True, kw_only=True):
         by: The node or operator that made it.
         before, after: The acting version before and after the change.
         inputs: The details of the change, or the facts that led to it, as text.
+        routine: Whether an ephemeral node has caused it merely by coming or going.
     """
 
     id: str = ""
@@ -368,6 +369,7 @@ class HistoryEntry(Response, frozen=True, kw_only=True):
     before: str | None = None
     after: str | None = None
     inputs: str = ""
+    routine: bool = False
 
 
 class History(Response, frozen=True, kw_only=True):

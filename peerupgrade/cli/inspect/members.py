@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
-from peerupgrade.api.structs.members import Member, Reachability, Topology
+from peerupgrade.api.structs.members import ExcludedMember, Member, Reachability, Topology
 from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
@@ -13,6 +13,7 @@ from peerupgrade.cli.terminal.values import age, plain, span
 from peerupgrade.core.model.member import rollout_of
 
 _GOSSIP_HEADINGS = ("GOSSIP", "LAST SEEN", "RTT MS", "GOSSIP ADDRESS")
+_LAPSED_MAX = 3  # a platform may kill hundreds of containers in an hour
 
 
 @command("members", responds="members")
@@ -60,15 +61,27 @@ async def members(*, target: Target = DEFAULT) -> None:
         rows = ((member.name, *_reachability(member)) for member in response.members)
         print_table(("NAME", *_GOSSIP_HEADINGS), rows)
         print()
-    for gone in response.excluded:
-        ago = age(gone.at_ms, now_ms)
-        print(
-            f"{plain(gone.name)} was excluded {ago} ago by {plain(gone.by)}: {plain(gone.reason)}"
-        )
+    for line in _exclusions(response.excluded, now_ms):
+        print(line)
     for slot in response.slots:
         since = age(slot.at_ms, now_ms)
         owner = "the rollout" if rollout_of(slot.by) else plain(slot.by)  # its id is no version
         print(f"{owner} may take {plain(slot.name)} down, for {since}")
+
+
+def _exclusions(excluded: Sequence[ExcludedMember], now_ms: int | None) -> Iterator[str]:
+    """Yield a line for each excluded member; many whose lease has ended share one line."""
+    lapsed = [gone for gone in excluded if gone.by_lease]
+    if len(lapsed) > _LAPSED_MAX:
+        excluded = [gone for gone in excluded if not gone.by_lease]
+        last = max(lapsed, key=lambda gone: gone.at_ms or 0)
+        yield (
+            f"{len(lapsed)} nodes were excluded because their leases had ended, most recently"
+            f" {plain(last.name)}, {age(last.at_ms, now_ms)} ago; --json lists them"
+        )
+    for gone in excluded:
+        ago = age(gone.at_ms, now_ms)
+        yield f"{plain(gone.name)} was excluded {ago} ago by {plain(gone.by)}: {plain(gone.reason)}"
 
 
 def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:

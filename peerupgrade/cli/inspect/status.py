@@ -10,6 +10,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.api.structs.conversion import StepProgress
+from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.declare import command
@@ -113,14 +114,19 @@ async def why(*, target: Target = DEFAULT) -> int:
 async def history(
     *,
     count: Annotated[
-        int, Parameter(help="Maximum number of entries.", validator=Number(gte=1, lte=1000))
+        int,
+        Parameter(help="Maximum number of entries.", validator=Number(gte=1, lte=HISTORY_PAGE_MAX)),
     ] = 20,
+    routine: Annotated[bool, flag("Also list how ephemeral nodes come and go.")] = False,
     target: Target = DEFAULT,
 ) -> None:
     """List the committed changes, newest first, with author and reasons.
 
     These are the changes to the cluster's state, such as a rise of the acting version. A legend
     below the table explains the kinds of change that it shows.
+
+    The table leaves out what ephemeral nodes cause merely by coming and going. JSON has these
+    entries, too, and marks them as `routine`.
 
     Examples:
         peerupgrade history --count 5
@@ -129,6 +135,11 @@ async def history(
     response = await client.history(count=count)
     if target.printed_json(client):
         return
+    entries = list(response.entries)
+    if not routine and any(entry.routine for entry in entries):
+        # The store keeps so few routine entries that they cannot fill a whole page.
+        response = await client.history(count=HISTORY_PAGE_MAX)
+        entries = [entry for entry in response.entries if not entry.routine][:count]
     print_table(
         ("TIME", "REV", "BY", "CHANGE"),
         (
@@ -138,12 +149,12 @@ async def history(
                 entry.by,
                 plain(change_text(entry.kind, entry.before, entry.after, entry.inputs)),
             )
-            for entry in response.entries
+            for entry in entries
         ),
     )
     # The legend goes to stderr, so that a script which searches the table finds each entry once.
     sys.stdout.flush()
-    print("", *_legend(entry.kind for entry in response.entries), sep="\n", file=sys.stderr)
+    print("", *_legend(entry.kind for entry in entries), sep="\n", file=sys.stderr)
 
 
 def _legend(stored_kinds: Iterable[str]) -> Iterator[str]:

@@ -12,15 +12,31 @@ from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.descriptions import print_findings
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.errors import ExitCode
+from peerupgrade.core.model.schemes import parse_changes
+from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.reading import texts
 
 
 @command("can-deploy", responds="can_deploy")
 async def can_deploy(
-    version: Annotated[str, Parameter(help="Version that the node would have installed.")],
+    version: Annotated[
+        str,
+        Parameter(
+            help="Version that the node would have installed.", show_default="the last of --changes"
+        ),
+    ] = "",
     /,
     *,
-    lowest_supported: Annotated[str, Parameter(help="Oldest version that it supports. 0: any.")],
+    lowest_supported: Annotated[
+        str,
+        Parameter(
+            help="Oldest version that it supports. 0: any.", show_default="that of --changes"
+        ),
+    ] = "",
+    changes: Annotated[
+        str | None,
+        Parameter(help="Setting changes of the release, with commas or as JSON. []: none yet."),
+    ] = None,
     target: Target = DEFAULT,
 ) -> int:
     """Check whether a node with this version would be admitted and would serve.
@@ -28,11 +44,25 @@ async def can_deploy(
     The answer follows the rules by which the cluster admits a node that starts. Exit code: 0 if a
     new node would be admitted, 5 if not.
 
+    Give either a version with --lowest-supported, or the release's whole list of changes.
+
     Examples:
         peerupgrade can-deploy 2.0 --lowest-supported 1.0
+        peerupgrade can-deploy --changes note-titles,cents --cluster shop
     """
+    if changes is not None:
+        changes = ",".join(map(texts.plain, texts.items(changes)))
+        oldest, newest = parse_changes(changes).ends
+        version, lowest_supported = version or newest, lowest_supported or oldest
+    if not (version and lowest_supported):
+        raise ConfigError(
+            f"{'--lowest-supported' if version else 'VERSION'} is missing",
+            hint="give VERSION and --lowest-supported, or the release's list with --changes",
+        )
     client = connect(target)
-    response = await client.can_deploy(version=version, lowest_supported=lowest_supported)
+    response = await client.can_deploy(
+        version=version, lowest_supported=lowest_supported, changes=changes
+    )
     if not target.printed_json(client):
         _print(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED

@@ -65,9 +65,9 @@ def node(
     every user of the machine.
 
     Examples:
-        peerupgrade node --name n1 --installed 1.0
-        peerupgrade node --name n1 --installed-command "cat /opt/myapp/VERSION"
-        peerupgrade node --name n1 --installed-package myapp --run "myapp --port 80"
+        peerupgrade node --name n1 --cluster shop --installed 1.0
+        peerupgrade node --name n1 --cluster shop --installed-command "cat /opt/myapp/VERSION"
+        peerupgrade node --name n1 --cluster shop --installed-package myapp --run "myapp serve"
         peerupgrade node --config node.toml --store-file /run/secrets/store
     """
     from peerupgrade.agent.agent import run_agent

@@ -162,6 +162,15 @@ class Scheme:
         return VersionError(f"version {text!r} is not valid {self.name}", hint=hint)
 
 
+def parse_changes(names: str) -> Scheme:
+    """Return the version scheme of a release from its changes, separated by commas.
+
+    Raises:
+        ConfigError: A name is invalid, or occurs twice.
+    """
+    return Scheme(LIST, tuple(filter(None, map(str.strip, names.split(",")))), are_changes=True)
+
+
 def parse_version(text: str) -> Version:
     """Parse a version by the default scheme, PEP 440.
 
@@ -241,6 +250,14 @@ def latest_scheme(scheme: str, other: str) -> str:
         return dropped + len(releases), -len(text)
 
     return scheme if scheme == other else max(scheme, other, key=order)
+
+
+def have_nothing_in_common(scheme: str, other: str) -> bool:
+    """True if two stored version schemes are of different kinds, or list none of the same names."""
+    (name, *listed), (other_name, *others_listed) = scheme.splitlines(), other.splitlines()
+    if name != other_name:
+        return True
+    return name == LIST and set(_places(listed)[1]).isdisjoint(_places(others_listed)[1])
 
 
 def _places(listed: Sequence[str]) -> tuple[int, Sequence[str]]:

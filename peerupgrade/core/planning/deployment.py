@@ -5,9 +5,11 @@ from __future__ import annotations
 from msgspec import Struct
 
 from peerupgrade.core.admission import Admission, decide_admission
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import Scheme, are_compatible
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.refusals import unverified_error, version_message
+from peerupgrade.core.refusals import scheme_message, unverified_error, version_message
 from peerupgrade.errors import RefusedError
 
 
@@ -30,16 +32,21 @@ class Deployment(Struct, frozen=True):
         return self.refusal is None
 
 
-def can_deploy(snapshot: Snapshot, installed: Version, lowest: Version) -> Deployment:
+def can_deploy(
+    snapshot: Snapshot, installed: Version, lowest: Version, scheme: Scheme | None = None
+) -> Deployment:
     """Predict whether a node with these versions would be admitted now, without joining.
 
     `lowest` is the oldest version that the node's release supports. The result answers both for a
-    new node and for a member that gets this release.
+    new node and for a member that gets this release. `scheme` is the release's own version scheme,
+    such as its list of changes; with None, it is assumed to be the cluster's.
     """
     record = snapshot.record
     if record is not None and not snapshot.verified:
-        refusal = unverified_error()
-        return Deployment(Admission(refusal.rule, None), Admission(refusal.rule, None), refusal)
+        return _refused(unverified_error())
+    if record is not None and scheme is not None and not are_compatible(scheme.text, record.scheme):
+        message, hint = scheme_message("a new node is not admitted", scheme.text, record.scheme)
+        return _refused(RefusedError(message, rule=Rule.OTHER_SCHEME, hint=hint))
     newcomer, member = (
         decide_admission(record, installed, lowest, is_member=is_member)
         for is_member in (False, True)
@@ -48,3 +55,7 @@ def can_deploy(snapshot: Snapshot, installed: Version, lowest: Version) -> Deplo
         return Deployment(newcomer, member, None)
     message, hint = version_message(newcomer.rule, record, "a new node", installed, lowest)
     return Deployment(newcomer, member, RefusedError(message, rule=newcomer.rule, hint=hint))
+
+
+def _refused(refusal: RefusedError) -> Deployment:
+    return Deployment(Admission(refusal.rule, None), Admission(refusal.rule, None), refusal)

@@ -8,7 +8,7 @@ import peerupgrade
 from peerupgrade.integrations.arq import NodeJobs
 from peerupgrade.integrations.backlog import Backlog
 
-node = peerupgrade.Node(peerupgrade.Settings(name="worker-1", installed="2.0"))
+node = peerupgrade.Node(peerupgrade.Settings(name="worker-1", cluster="shop", installed="2.0"))
 backlog = Backlog(node)
 backlog.drain_before("2.0")
 jobs = NodeJobs(node, backlog)

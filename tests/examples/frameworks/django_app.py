@@ -9,7 +9,7 @@ from django.urls import path
 import peerupgrade
 from peerupgrade.integrations.asgi import NodeMiddleware
 
-node = peerupgrade.Node(peerupgrade.Settings(name="web-4", installed="2.0"))
+node = peerupgrade.Node(peerupgrade.Settings(name="web-4", cluster="shop", installed="2.0"))
 
 
 async def greeting(request: HttpRequest) -> HttpResponse:

@@ -5,7 +5,7 @@ from fastapi import FastAPI, HTTPException
 import peerupgrade
 from peerupgrade.integrations.asgi import NodeMiddleware
 
-node = peerupgrade.Node(peerupgrade.Settings(name="web-1", installed="2.0"))
+node = peerupgrade.Node(peerupgrade.Settings(name="web-1", cluster="shop", installed="2.0"))
 notes = node.collection("notes")
 notes.format("1.0")  # a string
 notes.format("2.0", upgrade=lambda text: {"text": text}, downgrade=lambda note: note["text"])

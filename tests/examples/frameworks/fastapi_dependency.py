@@ -13,7 +13,7 @@ def current_node(request: Request) -> peerupgrade.Node:
 
 
 app = FastAPI()
-settings = peerupgrade.Settings(name="web-2", installed="2.0")
+settings = peerupgrade.Settings(name="web-2", cluster="shop", installed="2.0")
 app.add_middleware(NodeMiddleware, node=peerupgrade.Node(settings))
 
 

@@ -10,7 +10,7 @@ import peerupgrade
 from peerupgrade.integrations.backlog import Backlog
 from peerupgrade.integrations.faststream import node_middleware
 
-node = peerupgrade.Node(peerupgrade.Settings(name="consumer-1", installed="2.0"))
+node = peerupgrade.Node(peerupgrade.Settings(name="consumer-1", cluster="shop", installed="2.0"))
 backlog = Backlog(node, "orders-in-flight")
 backlog.drain_before("2.0")
 broker = RedisBroker(middlewares=[node_middleware(node, backlog)])

@@ -5,7 +5,7 @@ from litestar import Litestar, get
 import peerupgrade
 from peerupgrade.integrations.asgi import NodeMiddleware
 
-node = peerupgrade.Node(peerupgrade.Settings(name="web-3", installed="2.0"))
+node = peerupgrade.Node(peerupgrade.Settings(name="web-3", cluster="shop", installed="2.0"))
 
 
 @get("/greeting")

@@ -10,7 +10,7 @@ import peerupgrade
 from peerupgrade.integrations.asgi import NodeMiddleware
 from peerupgrade.integrations.prefork import worker_settings
 
-settings = worker_settings(peerupgrade.Settings(name="web-6", installed="2.0"))
+settings = worker_settings(peerupgrade.Settings(name="web-6", cluster="shop", installed="2.0"))
 node = peerupgrade.Node(settings)
 app = FastAPI()
 app.add_middleware(NodeMiddleware, node=node)

@@ -14,7 +14,7 @@ def test_a_copy_is_sent_once_every_worker_has_2_0():
 
 async def invite_twice():
     redis = AsyncMock(expires_extra_ms=86_400_000)  # arq's client
-    old = peerupgrade.Node(peerupgrade.Settings(name="old", installed="1.0"))
+    old = peerupgrade.Node(peerupgrade.Settings(name="old", cluster="shop", installed="1.0"))
     async with old, node:
         await invite(redis, "ann")
         assert "copies" not in redis.enqueue_job.await_args.kwargs
