@@ -17,12 +17,24 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.refusals import other_store_error, refusal_error, version_message
+from peerupgrade.core.refusals import (
+    may_be_foreign,
+    other_store_error,
+    refusal_error,
+    version_message,
+)
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.failed_start import downgrade_command, late_rollback, stuck_verification
+from peerupgrade.runtime.failed_start import (
+    downgrade_command,
+    forming_warning,
+    late_rollback,
+    start_over_hint,
+    stuck_verification,
+)
 from peerupgrade.runtime.wait_notice import PATIENCE_S, WaitNotice
 from peerupgrade.runtime.waiters import Waiters, finishes_within
+from peerupgrade.settings import Settings
 
 _log = logging.getLogger("peerupgrade")
 
@@ -41,15 +53,17 @@ class NodeConditions:
     """
 
     def __init__(
-        self, core: NodeCore, driver: Driver, waiters: Waiters, ports: Ports, cluster: str
+        self, core: NodeCore, driver: Driver, waiters: Waiters, ports: Ports, settings: Settings
     ) -> None:
-        self._ports, self._cluster = ports, cluster
+        self._ports, self._cluster = ports, settings.cluster
+        self._settings = settings
+        self._advice = ""
         self._core = core
         self._driver = driver
         self._waiters = waiters
         self.is_stopping = False
         self._trouble = ""
-        self._notice = WaitNotice(core, cluster)
+        self._notice = WaitNotice(core, settings.cluster)
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait until the cluster has admitted the node, or its program may serve without that.
@@ -75,9 +89,10 @@ class NodeConditions:
             is_late = error.rule == Rule.INSTALLED_BELOW_ACTING
             has_platform = config.ephemeral or config.bake_ms
             snapshot = await self._snapshot() if is_late and has_platform else None
-            if snapshot is None:
-                raise
-            raise late_rollback(error, snapshot, config, self._cluster) from None
+            told = late_rollback(error, snapshot, config, self._cluster) if snapshot else error
+            if hint := start_over_hint(error.rule, self._settings):
+                told = RefusedError(told.message, rule=told.rule, hint=f"{told.hint}; or, {hint}")
+            raise told from None
 
     async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait for the admission of an ephemeral node (one in a short-lived container).
@@ -147,7 +162,9 @@ class NodeConditions:
         if membership.operating is None and config.joins and config.has_own_program:
             if config.ephemeral and membership.refusal is not None and is_held_out(membership):
                 trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
-                if membership.rule == Rule.INSTALLED_BELOW_ACTING:
+                record = membership.refusal.view.record
+                is_own = record is not None and not may_be_foreign(config.scheme, record)
+                if is_own and membership.rule == Rule.INSTALLED_BELOW_ACTING:
                     command = downgrade_command(config, self._cluster)
                     trouble += f"; or return to this release, if that is still safe: {command}"
             elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
@@ -155,10 +172,27 @@ class NodeConditions:
         if trouble and trouble != self._trouble and not self.is_stopping:
             _log.warning("%s %s", config.id, trouble)
         self._trouble = trouble
+        self._log_advice()
         if membership.operating is None and config.joins and not (trouble or self.is_stopping):
             self._notice.check(self._ports.clock.now_s())
         else:
             self._notice.end()
+
+    def _log_advice(self) -> None:
+        """Warn once if the reason why the node is on standby points to a mistake."""
+        membership, advice = self._core.membership, ""
+        config, rule = membership.config, membership.rule
+        if membership.state is not NodeState.STANDBY:
+            return
+        if rule == Rule.FORMING:
+            advice = forming_warning(config, self._settings)
+        elif rule == Rule.INSTALLED_BELOW_ACTING and not config.has_own_program:
+            # An agent waits for a newer release, so there is no error that could say this.
+            hint = start_over_hint(rule, self._settings)
+            advice = hint and f"{config.id} is too old for its cluster; {hint}"
+        if advice and advice != self._advice:
+            _log.warning("%s", advice)
+            self._advice = advice
 
     def _refusal_error(self, refusal: Refused) -> RefusedError:
         config = self._core.membership.config

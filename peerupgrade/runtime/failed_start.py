@@ -7,10 +7,13 @@ ask, and perhaps there is none.
 from __future__ import annotations
 
 from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import verify_blockers
 from peerupgrade.core.raising.downgrade import obstacles
+from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign
 from peerupgrade.errors import RefusedError, UnavailableError
+from peerupgrade.settings import Settings
 
 
 def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> UnavailableError | None:
@@ -49,9 +52,37 @@ def late_rollback(
     The new hint names the command that lowers the acting version to that release. If the cluster
     would refuse this command as unsafe, the hint also says why.
     """
+    if snapshot.record is not None and may_be_foreign(config.scheme, snapshot.record):
+        return error  # the command would turn off the changes of another application
     command = downgrade_command(config, cluster)
     evidence = "; ".join(obstacle.evidence for obstacle in obstacles(snapshot, config.installed))
     way_back = f"to return to this release, run: {command}"
     if evidence:
         way_back = f"`{command}` would admit this release, but is refused as unsafe: {evidence}"
     return RefusedError(error.message, rule=error.rule, hint=f"{error.hint}; or, {way_back}")
+
+
+def start_over_hint(rule: str, settings: Settings) -> str:
+    """Return how to delete a local cluster that refuses a node's release; "" in other cases."""
+    if settings.store or settings.state_dir or rule not in (*VERSION_RULES, Rule.OTHER_SCHEME):
+        return ""
+    return (
+        "to delete this local cluster with its shared data, stop its nodes and run: peerupgrade"
+        f" start-over --cluster {settings.cluster}"
+    )
+
+
+def forming_warning(config: NodeConfig, settings: Settings) -> str:
+    """Return the warning for a node that forms a new cluster; "" unless it has changes.
+
+    An application's first release normally has none. So the node has probably missed its real
+    cluster, and is about to open its gates beside older releases.
+    """
+    if not (settings.changes and config.store):
+        return ""
+    return (
+        f"{config.id} forms the new cluster {settings.cluster!r} in the store at {config.store},"
+        f" although it already has changes. Those up to {config.installed} can become active at"
+        " once, without a bake time or hooks. If this application has run before, check the"
+        " settings store and cluster, and whether the store has lost its data."
+    )

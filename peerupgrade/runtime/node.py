@@ -240,7 +240,7 @@ class Node(OldNode):
                 receivers=role.receivers,
             )
 
-        conditions = NodeConditions(core, driver, self._waiters, ports, self.settings.cluster)
+        conditions = NodeConditions(core, driver, self._waiters, ports, self.settings)
         self._startup = Startup(driver.feed, ports.clock.now_s) if has_startup else None
         place = remember_process_id(), asyncio.get_running_loop()
         self._started = Started(*place, core, ports, driver, self._waiters, conditions, operations)
