@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import signal
 import sys
 import tempfile
@@ -16,6 +17,7 @@ from typing import Any
 
 import aiohttp
 
+from peerupgrade import guide
 from peerupgrade.adapters.embedded.address import free_port
 
 _APP = "benchmarks.platform_app:make"
@@ -26,6 +28,21 @@ _SERVERS = {
     " --bind 127.0.0.1:{port} --worker-tmp-dir {scratch}",
 }
 _START_S, _REQUEST_S = 90.0, 20.0
+
+
+def _recipe() -> str:
+    """Return the module that the guide tells its readers to write."""
+    (text,) = re.findall(
+        r"^# upgrades\.py\n.*?(?=^```)", guide.page("containers"), re.MULTILINE | re.DOTALL
+    )
+    return str(text)
+
+
+def _variables(settings: Mapping[str, Any]) -> dict[str, str]:
+    return {
+        f"PEERUPGRADE_{name.upper()}": value if isinstance(value, str) else json.dumps(value)
+        for name, value in settings.items()
+    }
 
 
 @dataclass(eq=False)
@@ -83,17 +100,22 @@ class Host:
     async def run(
         self, settings: Mapping[str, Any], server: str = "uvicorn", *, is_broken: bool = False
     ) -> Container:
-        """Start a container without waiting for it. Without settings, it has no node."""
+        """Start a container without waiting for it. Without settings, it has no node.
+
+        The settings reach the guide's recipe as environment variables, so its text is unchanged.
+        """
         database = self.directory / "database"
         if not database.exists():
             database.write_text("0")
+            (self.directory / "upgrades.py").write_text(_recipe())
         home, port = Path(tempfile.mkdtemp(dir=self.directory)), free_port()
         release = {"settings": settings, "is_broken": is_broken, "database": str(database)}
         places = ("HOME", "TMPDIR", "XDG_STATE_HOME", "XDG_RUNTIME_DIR")
-        environment = os.environ | dict.fromkeys(places, str(home))
+        environment = os.environ | dict.fromkeys(places, str(home)) | _variables(settings)
         environment |= {
             "RELEASE": json.dumps(release),
-            "PYTHONPATH": str(Path(__file__).parents[1]),
+            "PYTHONPATH": f"{Path(__file__).parents[1]}:{self.directory}",
+            "REDIS_URL": settings.get("store", ""),
         }
         words = [one.format(port=port, scratch=self.directory) for one in _SERVERS[server].split()]
         log = home.with_suffix(".log")

@@ -2,8 +2,11 @@
 
 Each replica is a pair of containers, one with a node and one without. Both meet the same events and
 get the same requests. Like a load balancer, the platform sends no requests to a replica that it
-stops, kills or has frozen. Leases and the bake time are shorter than their defaults, so that 50
-deploys fit into a quarter of an hour.
+stops, kills or has frozen.
+
+The node is made by the guide's recipe. Environment variables give it the changes of each release,
+and shorten the lease, the quarantine and the bake time, so that a run takes minutes, not hours. A
+run has each kind of deploy once. With `--trials 45`, each kind follows each kind of fault.
 """
 
 from __future__ import annotations
@@ -26,21 +29,25 @@ from benchmarks.platform_app import UNREADABLE
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 
 ABOUT = "deploys of containers under faults: failed requests, with a node and without one"
-LASTS = "about 15 minutes"
+LASTS = "about 5 minutes"
 TAKES = ("trials",)
 GOALS = (
     Goal("additional_failed_requests", at_most=0.0),
     Goal("needs_of_an_operator", at_most=0.0),
     Goal("unreadable_formats", at_most=0.0),
+    Goal("changes_activated_wrongly", at_most=0.0),
+    Goal("changes_held_up_by_deploys", at_most=0.0),
 )
-_DEPLOYS = 50
+_RAPID_DEPLOYS = 4
 _LEASE_S, _BAKE_S, _ACTIVE_S = 4.0, 12.0, 120.0
+_CRASH_S = 2.0  # how long a container of a crashing release lives
 _SILENCE_S = 2 * _LEASE_S  # of a frozen process, or of the store
 _RECONNECT_S = 3.0  # an outage lasts until the nodes have tried the store again
 _FIGURES = (
     *("requests", "failed_requests_without_node", "additional_failed_requests"),
     *("failed_collection_requests_in_outage", "failed_gates_of_starts_in_outage"),
     *("needs_of_an_operator", "unreadable_formats", "changes_activated", "rollbacks"),
+    *("crashes", "changes_activated_wrongly", "changes_held_up_by_deploys"),
 )
 
 
@@ -98,7 +105,7 @@ class _Platform:
 
     async def start(self, changes: list[str], *, is_broken: bool = False) -> bool:
         """Start a replica, and return whether it gets requests."""
-        settings = {"store": self.store.url, "ephemeral": True, "changes": changes}
+        settings = {"store": self.store.url, "changes": changes}
         settings |= {"lease_s": _LEASE_S, "bake_s": _BAKE_S, "quarantine_s": 2}
         server = next(self.servers)
         pair = [await self.host.run(one, server, is_broken=is_broken) for one in (settings, {})]
@@ -126,6 +133,29 @@ class _Platform:
     def _with_change(self) -> list[str]:
         return [*self.changes, f"change-{len(self.changes) + 1}"]
 
+    async def _crash(self, changes: list[str], duration_s: float) -> None:
+        """Beside the stable replicas, start one again and again, and kill it soon after."""
+        until_s = time.monotonic() + duration_s
+        while time.monotonic() < until_s and await self.start(changes):
+            await asyncio.sleep(_CRASH_S)
+            async with self.routing:
+                replica = self.serving.pop()
+            await asyncio.gather(*(one.kill() for one in replica))
+            self.counts["crashes"] += 1
+
+    async def _newest_active(self) -> str:
+        status, name = await self.serving[0].gated.ask("/gate")
+        return name if status == 200 else ""
+
+    async def _wait_active(self) -> None:
+        deadline_s = time.monotonic() + _ACTIVE_S
+        while await self._newest_active() != self.changes[-1]:
+            if time.monotonic() > deadline_s:
+                self._fault("needs_of_an_operator", f"{self.changes[-1]} does not become active")
+                return
+            await asyncio.sleep(0.5)
+        self.counts["changes_activated"] = len(self.changes)
+
     # --- deploys ----------------------------------------------------------------------------------
 
     async def deploy(self) -> None:
@@ -134,13 +164,44 @@ class _Platform:
     async def deploy_change(self) -> None:
         self.changes = self._with_change
         await self._roll(self.changes)
-        deadline_s = time.monotonic() + _ACTIVE_S
-        while await self.serving[0].gated.ask("/gate") != (200, self.changes[-1]):
-            if time.monotonic() > deadline_s:
-                self._fault("needs_of_an_operator", f"{self.changes[-1]} does not become active")
-                return
-            await asyncio.sleep(0.5)
-        self.counts["changes_activated"] += 1
+        await self._wait_active()
+
+    async def deploy_crash_loop(self) -> None:
+        """A release keeps crashing for much longer than the bake time, and is rolled back."""
+        changes = self._with_change
+        await self._roll(changes)
+        await self._crash(changes, 3 * _BAKE_S)
+        if await self._newest_active() == changes[-1]:
+            self._fault("changes_activated_wrongly", f"{changes[-1]} passes in a crash loop")
+            self.changes = changes
+            return
+        await self._roll(self.changes)
+        self.counts["rollbacks"] += 1
+
+    async def deploy_hotfix(self) -> None:
+        """A release crashes in its bake time, and is replaced by a fix with the same changes."""
+        self.changes = self._with_change
+        await self._roll(self.changes)
+        await self._crash(self.changes, _BAKE_S)
+        await self._roll(self.changes)
+        await self._wait_active()
+
+    async def deploy_and_revert(self) -> None:
+        """A change is undone with `git revert`, and another one takes its place in the list."""
+        await self._roll([*self.changes, "reverted"])
+        await self._roll(self.changes)
+        self.counts["rollbacks"] += 1
+        await self.deploy_change()
+
+    async def deploy_rapidly(self) -> None:
+        """Each deploy brings a change, and follows before the bake time of the last has passed."""
+        first = len(self.changes)
+        for _ in range(_RAPID_DEPLOYS):
+            self.changes = self._with_change
+            await asyncio.gather(self._roll(self.changes), asyncio.sleep(0.75 * _BAKE_S))
+        if await self._newest_active() not in self.changes[first:]:
+            self._fault("changes_held_up_by_deploys", f"{self.changes[first]} is not active yet")
+        await self._wait_active()
 
     async def deploy_and_roll_back(self) -> None:
         await self._roll(self.changes)
@@ -196,6 +257,8 @@ class _Platform:
 _DEPLOY_KINDS = (
     *(_Platform.deploy_change, _Platform.deploy_change_and_roll_back, _Platform.deploy),
     *(_Platform.deploy_broken_release, _Platform.deploy_and_roll_back),
+    *(_Platform.deploy_crash_loop, _Platform.deploy_hotfix),
+    *(_Platform.deploy_and_revert, _Platform.deploy_rapidly),
 )
 _FAULTS = (
     *(_Platform.lose_store, _Platform.kill, _Platform.freeze),
@@ -214,10 +277,10 @@ async def run(run: Run) -> Figures:
             if not all(await asyncio.gather(platform.start([]), platform.start([]))):
                 raise RuntimeError("the first containers do not start")
             client = tasks.create_task(platform.send_requests())
-            deploys, kinds = run.trials(_DEPLOYS), len(_DEPLOY_KINDS)
+            deploys = run.trials(len(_DEPLOY_KINDS))
             for number in run.each(deploys, "deploying"):
-                await _DEPLOY_KINDS[number % kinds](platform)
-                # Each round shifts the faults, so that every deploy follows every fault.
-                await _FAULTS[(number + number // kinds) % len(_FAULTS)](platform)
+                await _DEPLOY_KINDS[number % len(_DEPLOY_KINDS)](platform)
+                # The two lengths have no common divisor, so each round makes other pairs.
+                await _FAULTS[number % len(_FAULTS)](platform)
             client.cancel()
     return {"deploys": deploys, **{name: platform.counts[name] for name in _FIGURES}}

@@ -4,12 +4,14 @@
     /gate   writes a file in the format of the newest active change, as into its own database
     /note   does the same with a collection
 
+Its node is that of the module `upgrades`, the recipe of the guide's page about containers.
 It answers with the status 409 if it meets a format that it cannot read.
 """
 
 from __future__ import annotations
 
 import asyncio
+import importlib
 import json
 import os
 from pathlib import Path
@@ -50,12 +52,10 @@ class _Gated(_Plain):
     """The application with a node."""
 
     def __init__(self, release: dict[str, Any]) -> None:
-        import peerupgrade
-
         super().__init__(release)
         self._formats = ["0", *release["settings"]["changes"]]
         self._database = Path(release["database"])
-        self.node = peerupgrade.Node(peerupgrade.Settings(**release["settings"]))
+        self.node = importlib.import_module("upgrades").node
         self._notes = self.node.collection("notes")
         self._notes.format("0")
         for change in self._formats[1:]:

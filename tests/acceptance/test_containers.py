@@ -33,7 +33,7 @@ class Platform:
         self.host, self.store = host, store
 
     async def run(self, changes, server="uvicorn", *, is_broken=False, **settings):
-        given = {"store": self.store.url, "ephemeral": True, "lease_s": 3, "quarantine_s": 1}
+        given = {"store": self.store.url, "cluster": "default", "lease_s": 3, "quarantine_s": 1}
         given |= {"changes": changes, **settings}
         return await self.host.run(given, server, is_broken=is_broken)
 

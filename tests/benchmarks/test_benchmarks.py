@@ -79,10 +79,10 @@ def test_cluster_benchmarks_run_at_a_small_size(tmp_path, capsys, name, options)
 
 @pytest.mark.trial
 def test_a_short_platform_meets_its_goals(tmp_path):
-    """Five deploys have every kind of deploy and every fault once."""
-    assert main(["platform", "--trials", "5", "--check", "--out", str(tmp_path)]) == 0
+    """Nine deploys have every kind of deploy and every fault."""
+    assert main(["platform", "--trials", "9", "--check", "--out", str(tmp_path)]) == 0
     figures = json.loads((tmp_path / "figures.json").read_text())["figures"]
-    assert (figures["changes_activated"], figures["rollbacks"]) == (1, 2)
+    assert (figures["changes_activated"], figures["rollbacks"]) == (7, 4)
     assert figures["failed_collection_requests_in_outage"] > 0, "the outage was real"
 
 
