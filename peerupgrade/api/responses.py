@@ -46,6 +46,7 @@ from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import has_settled, is_migration_in_doubt, is_switch_pending
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
+from peerupgrade.core.rollout.timing import running_bake
 
 _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
 _MISSING_STATES = {Verdict.SUSPECTED: "suspected", Verdict.DOWN: "failed"}
@@ -140,6 +141,8 @@ def cluster_response(
         shown = replace(shown, repartition=replace(shown.repartition, records_left=left))
     if not has_settled(snapshot):  # a member that joined later may not have confirmed yet
         shown = replace(shown, settled=False)
+    if (bake := running_bake(snapshot)) is not None:  # a rollout may have asked for it
+        shown = replace(shown, bake=status.Bake.of(bake))
     by_version = Counter(member.installed for member in snapshot.members.values())
     return status.Cluster(
         **asdict(shown) | freshness(report),

@@ -10,7 +10,7 @@ const WHY_CHARS_MAX = 240; // the entry's own page has the rest
 const NODES_MAX = 25; // more are found by their name
 const RETRY_MS = 2000;
 const DRAW_MS = 5000; // the time goes on, even if nothing happens
-const PARTS = ["name", "cluster", "upgrade", "headline", "concerns"];
+const PARTS = ["name", "cluster", "upgrade", "why", "headline", "concerns"];
 const state = { members: new Map(), concerns: [], lost: "connecting", skewMs: 0, filter: "", history: null };
 const byId = (id) => document.getElementById(id);
 
@@ -189,11 +189,11 @@ const REASON = { name: "reason", label: "Reason, for the history", required: tru
 const ACTIONS = {
   hold: ["Hold the acting version", "v1/hold", "No node switches to a newer version until an operator releases the hold.", REASON],
   release: ["Release the hold", "v1/release", "The acting version may rise again.", REASON],
-  endBake: ["End the bake time", "v1/bake/end", "The acting version rises without waiting any longer. From then on, the previous release is refused.", REASON],
+  endBake: ["End the bake time", "v1/bake/end", "The acting version rises to the newest one that all nodes have, without waiting any longer. From then on, the previous release is refused.", REASON],
   start: ["Start a rollout", "v1/upgrade/start", "Every node is taken down, upgraded and brought back, in the order of the plan.",
     { name: "version", label: "Version to install", required: true }, { name: "strategy.budget", label: "Nodes that may be down at the same time", value: STRATEGY.budget, type: "number", min: 1 },
     { name: "strategy.soak_s", label: "Seconds that an upgraded node must run before the next one is taken down", value: STRATEGY.soak_s, type: "number", min: 0 },
-    { name: "strategy.bake_s", label: "Seconds that all nodes must run it before the acting version rises", value: STRATEGY.bake_s, type: "number", min: 0 }, REASON],
+    { name: "strategy.bake_s", label: "Seconds that all nodes must run it before the acting version rises, unless their setting bake_s is longer", value: STRATEGY.bake_s, type: "number", min: 0 }, REASON],
   restart: ["Restart all nodes", "v1/task/start", "Every node is taken down, restarted and brought back, one after the other. Nothing is installed.",
     { name: "strategy.budget", label: "Nodes that may be down at the same time", value: STRATEGY.budget, type: "number", min: 1 }, REASON],
   pause: ["Pause the rollout", "v1/upgrade/pause", "No further node is taken down. Nodes that are down finish their upgrade.", REASON],
@@ -477,6 +477,7 @@ const DRAWN = {
           buttons(rollout ? rolloutButtons(rollout) : canRollOut() ? actionButton("start") : null, bakeButton(cluster), actionButton(cluster.hold ? "release" : "hold"))),
         tiles(members)),
       concerns(),
+      part("warnings", state.why.warnings.map((one) => h("p", {}, h("strong", {}, `Warning about ${one.subject}: `), `${one.text}. What to do: ${one.hint}`))),
       part("details", h("h2", {}, "Details"),
         h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${reasonOf(cluster.hold)}`),
         filterField("Find nodes"), memberTable(members)),

@@ -3,9 +3,11 @@
 import json
 
 import pytest
-from fake_node import NOW_MS, RECORD
+from fake_node import MEMBERS, NOW_MS, RECORD
 
 from peerupgrade.core.model.member import Tombstone
+from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.errors import ExitCode
 from tests.support.values import replace
@@ -27,7 +29,7 @@ MANY = ",".join(f"change-{number}" for number in range(2000))
     ],
 )
 def test_can_deploy_takes_a_list_of_changes(run, node, changes, code, said):
-    scheme = parse_changes("titles,cents")
+    scheme = parse_changes("titles,cents,reverted")
     versions = dict.fromkeys(("acting", "floor", "data"), scheme.parse("cents"))
     node.knows(record=replace(RECORD, scheme=scheme.text, **versions), members={})
     status, out, err = run("can-deploy", "--changes", changes)
@@ -54,3 +56,10 @@ def test_forgotten_containers_do_not_fill_the_list_of_members(run, node):
     assert "40 nodes were excluded" in table
     assert "by ann: burnt" in table
     assert len(json.loads(run("members", "--json")[1])["excluded"]) == 41
+
+
+def test_the_status_shows_the_bake_time_of_a_rollout_like_that_of_containers(run, node):
+    member = MEMBERS["n1"]
+    rollout = Rollout("3.9", member.installed, "ann", "", NOW_MS, Strategy(bake_ms=600_000))
+    node.knows(record=replace(RECORD, rollout=rollout), members={"n1": member})
+    assert "becomes active in 10m" in run("status")[1]

@@ -17,7 +17,7 @@ from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.record import Bake
-from peerupgrade.core.raising.bake import EndBake
+from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.commands import AbortRollout
 from peerupgrade.ui import asset
 from tests.cli.test_older_agents import busy

@@ -73,9 +73,12 @@ async def release(*, reason: NotedReason = "", by: By = None, target: Target = D
 async def end_bake(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
     """End the bake time, so that the next version becomes active now.
 
-    The bake time (the setting bake_s) is how long all nodes must run a new release before the
-    acting version rises. `peerupgrade status` shows how much is left. Once the version has risen,
-    the previous release can no longer be deployed.
+    The bake time is how long all nodes must run a new release before the acting version rises. It
+    comes from the setting bake_s or from a rollout's --bake, whichever is longer. `peerupgrade
+    status` shows how much is left.
+
+    The command ends it for every change that all nodes have, and for an update of peerupgrade
+    itself. Afterwards, the previous release can no longer be deployed.
 
     Examples:
         peerupgrade bake end --reason "the release is fine"

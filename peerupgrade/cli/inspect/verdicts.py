@@ -86,6 +86,8 @@ def _outcome(admission: Admission) -> str:
             return "is on standby until the cluster has formed"
         case "standby", "downgrade_unconfirmed":
             return "is on standby until all members have confirmed the downgrade"
+        case "standby", "installed_below_floor":
+            return "is on standby until the raise that has begun is withdrawn"
         case "standby", _:
             return "stands by: it counts as a member, but does not operate"
         case _:

@@ -89,7 +89,7 @@ class Strategy:
         about(
             _GROUP,
             "Bake time: how long all nodes must operate with the version before the acting version"
-            " rises.",
+            " rises. If a node's setting bake_s is longer, that applies.",
             default="0s",
         ),
     ] = 0

@@ -6,10 +6,11 @@ from msgspec import Struct
 
 from peerupgrade.core.admission import Admission, decide_admission
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.schemes import Scheme, are_compatible
+from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.refusals import scheme_message, unverified_error, version_message
+from peerupgrade.core.reverts import record_for
 from peerupgrade.errors import RefusedError
 
 
@@ -44,9 +45,11 @@ def can_deploy(
     record = snapshot.record
     if record is not None and not snapshot.verified:
         return _refused(unverified_error())
-    if record is not None and scheme is not None and not are_compatible(scheme.text, record.scheme):
-        message, hint = scheme_message("a new node is not admitted", scheme.text, record.scheme)
-        return _refused(RefusedError(message, rule=Rule.OTHER_SCHEME, hint=hint))
+    if record is not None and scheme is not None:
+        stored, record = record.scheme, record_for(snapshot, scheme.text)
+        if record is None:
+            message, hint = scheme_message("a new node is not admitted", scheme.text, stored)
+            return _refused(RefusedError(message, rule=Rule.OTHER_SCHEME, hint=hint))
     newcomer, member = (
         decide_admission(record, installed, lowest, is_member=is_member)
         for is_member in (False, True)

@@ -91,6 +91,8 @@ def refusal_blockers(
         return []
     code = older_version.code if too_old else lowest_supported.code
     evidence, remedy = version_message(rule, record, f"a node with {version}", version, lowest)
+    if rule == Rule.INSTALLED_BELOW_FLOOR and record is not None:
+        remedy = f"install {record.floor} or newer"  # a rollout cannot withdraw a raise
     if intermediate is not None:
         oldest = intermediate.must_support
         remedy = f"no version can come in between: make {version} support {oldest} or newer, too"

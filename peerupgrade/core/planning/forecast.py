@@ -23,7 +23,8 @@ from msgspec.structs import replace
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState
-from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
+from peerupgrade.core.raising.bake import bake_ms
 from peerupgrade.core.rollout import budget, stages
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import pending_members
@@ -98,14 +99,9 @@ def forecast_rollout(snapshot: FormedSnapshot, rollout: Rollout, turn_ms: int) -
     ended = replace(rollout, turn_ended_at_ms=now_ms) if batches else rollout
     ends_at_ms = max(now_ms, bakes_until_ms(with_rollout(snapshot, ended)))
     if rollout.phase.is_careful and not rollout.skipped:
-        ends_at_ms = max(ends_at_ms, now_ms + asked_bake_ms(snapshot))
+        ends_at_ms = max(ends_at_ms, now_ms + bake_ms(snapshot))
         ends_at_ms += rollout.strategy.probation_ms
     return Forecast(tuple(batches), ends_at_ms)
-
-
-def asked_bake_ms(snapshot: Snapshot) -> int:
-    """Return the longest bake time in the settings of the members."""
-    return max((member.bake_ms for member in snapshot.members.values()), default=0)
 
 
 def _all_up(snapshot: FormedSnapshot) -> FormedSnapshot:

@@ -9,7 +9,7 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.planning.forecast import asked_bake_ms
+from peerupgrade.core.raising.bake import bake_ms
 from peerupgrade.core.refusals import ephemeral_text
 
 
@@ -34,7 +34,7 @@ def monitoring_warnings(
             "no soak time: the next node is drained as soon as the last one is back; --soak 10s"
             " leaves time to notice a crash"
         )
-    if upgraded and version is not None and not (strategy.delays_raise or asked_bake_ms(snapshot)):
+    if upgraded and version is not None and not (strategy.delays_raise or bake_ms(snapshot)):
         warnings.append(
             f"no bake time: the acting version rises as soon as the last node has {version}, and"
             " what is written after that can make a rollback impossible; --bake 10m delays it"
