@@ -30,7 +30,7 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.loadtest.worker import BusFilter, NodeWorker, noted, run_nodes
 from peerupgrade.ports import Bus, Store
-from peerupgrade.runtime.driver import Ports
+from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings

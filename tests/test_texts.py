@@ -16,7 +16,7 @@ from peerupgrade.cli.options.strategy import ChosenStrategy
 from peerupgrade.errors import ConfigError
 from peerupgrade.fleet.clusters import read_fleet
 from peerupgrade.reading import texts
-from peerupgrade.runtime.version_reader import VersionReader, read_scheme
+from peerupgrade.runtime.program.version_reader import VersionReader, read_scheme
 from peerupgrade.settings import Settings
 from peerupgrade.wire.keyring import Key
 
@@ -51,7 +51,7 @@ OWN_FILES = {
     "cli/reference.py": "the guide",
     "cli/run/init.py": "the unit in the package",
     "guide/__init__.py": "the guide",
-    "runtime/on_demand.py": "the package's own version",
+    "runtime/operators/on_demand.py": "the package's own version",
     "testing/gates.py": "Python modules, which declare their encoding",
     "ui/__init__.py": "the page in the package",
 }
@@ -106,7 +106,7 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
         "agent/upgrading/reboots.py",
         "api/discovery.py",
     }
-    of_python = {"agent/steps/packages.py", "runtime/on_demand.py", "testing/gates.py"}
+    of_python = {"agent/steps/packages.py", "runtime/operators/on_demand.py", "testing/gates.py"}
     of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
     assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}
 

@@ -63,15 +63,15 @@ from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
-from peerupgrade.runtime.connections import (
+from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
+from peerupgrade.runtime.program.version_reader import read_scheme
+from peerupgrade.runtime.resources.connections import (
     check_connections,
     check_store,
     hold_embedded_store,
     state_directory,
 )
-from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
-from peerupgrade.runtime.version_reader import read_scheme
-from peerupgrade.runtime.waiters import finishes_within
 from peerupgrade.settings import Settings, split_address
 
 log = logging.getLogger("peerupgrade")

@@ -25,14 +25,14 @@ from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.connections import Connect, open_ports
-from peerupgrade.runtime.failing_commands import report_failing_commands
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.operators.failing_commands import report_failing_commands
+from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.hook_callbacks import HookOfCommand
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled, RunStep, TurnContext
-from peerupgrade.runtime.receivers import Notifying
+from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings
 
 ReadLabels = Callable[[], Awaitable[Mapping[str, str]]]

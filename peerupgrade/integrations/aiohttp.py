@@ -14,8 +14,8 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from peerupgrade.errors import SuspendedError
+from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
-from peerupgrade.runtime.reachable import running_reachable
 
 NODE = web.AppKey("peerupgrade", Node)
 _POLL_S = 0.01

@@ -30,8 +30,8 @@ from redis.exceptions import RedisError
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job
 from peerupgrade.integrations.tested_versions import parameters, require
+from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.reachable import start_reachable
 
 _FORGET_S = 2.0
 _HEADERS = "peerupgrade_headers"  # argument of every job, and key in its context

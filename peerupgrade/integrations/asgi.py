@@ -13,8 +13,8 @@ from contextlib import AsyncExitStack
 from typing import Any, TypeAlias
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
+from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
-from peerupgrade.runtime.reachable import running_reachable
 
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]

@@ -22,7 +22,7 @@ from pathlib import Path
 from peerupgrade.adapters.disk import WORKER_LOCK, open_state_directory
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.connections import state_directory
+from peerupgrade.runtime.resources.connections import state_directory
 from peerupgrade.settings import Settings, WorkerSettings
 
 

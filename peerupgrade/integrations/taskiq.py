@@ -43,8 +43,8 @@ from peerupgrade.integrations.backlog import (
 )
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.tested_versions import parameters, require
+from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.reachable import start_reachable
 from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:

@@ -33,10 +33,10 @@ from peerupgrade.loadtest.crowd import is_in_memory
 from peerupgrade.loadtest.processes import run_worker
 from peerupgrade.loadtest.two_phase import BareNodes
 from peerupgrade.ports import Bus, Disk, Store
-from peerupgrade.runtime.connections import Connect, open_ports
-from peerupgrade.runtime.disk_writer import DirectWriter
-from peerupgrade.runtime.driver import Ports
+from peerupgrade.runtime.driving.disk_writer import DirectWriter
+from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings
 
 _PORTION = 50  # of the nodes of one process

@@ -19,18 +19,18 @@ from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import Input, InstalledChanged
 from peerupgrade.core.node import NodeCore
-from peerupgrade.runtime.conditions import NodeConditions
-from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.event_log import Events
+from peerupgrade.runtime.driving.driver import Driver, Ports
+from peerupgrade.runtime.driving.event_log import Events
+from peerupgrade.runtime.driving.waiters import Waiters
+from peerupgrade.runtime.life.conditions import NodeConditions
+from peerupgrade.runtime.operators.receivers import Notifying
+from peerupgrade.runtime.operators.serving import Listening
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
-from peerupgrade.runtime.receivers import Notifying
-from peerupgrade.runtime.serving import Listening
-from peerupgrade.runtime.version_reader import VersionReader
-from peerupgrade.runtime.waiters import Waiters
+from peerupgrade.runtime.program.version_reader import VersionReader
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.operations import Operations
+    from peerupgrade.runtime.operators.operations import Operations
 
 
 @dataclass(frozen=True, slots=True)

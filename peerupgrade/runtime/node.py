@@ -59,14 +59,18 @@ from peerupgrade.data.collection import Access, Collection
 from peerupgrade.data.types import TYPES_LEVEL
 from peerupgrade.errors import ConfigError, SuspendedError, UnavailableError
 from peerupgrade.ports import Transport
-from peerupgrade.runtime.conditions import NodeConditions
-from peerupgrade.runtime.connections import Connect, open_ports, place_of
-from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.event_log import Events
-from peerupgrade.runtime.fork_memory import ForkMemory
+from peerupgrade.runtime.driving.driver import Driver, Ports
+from peerupgrade.runtime.driving.event_log import Events
+from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
+from peerupgrade.runtime.forks.fork_memory import ForkMemory
 from peerupgrade.runtime.internals import Internals, Started
-from peerupgrade.runtime.lifetime import NodeThread, StopAtEnd
-from peerupgrade.runtime.on_demand import notifier_class, operations_class, server_class
+from peerupgrade.runtime.life.conditions import NodeConditions
+from peerupgrade.runtime.life.lifetime import NodeThread, StopAtEnd
+from peerupgrade.runtime.life.reachable import start_reachable
+from peerupgrade.runtime.life.startup import Startup
+from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
+from peerupgrade.runtime.operators.receivers import Notifying, OnNotification
+from peerupgrade.runtime.operators.serving import serve
 from peerupgrade.runtime.process_id import KNOWN_PROCESS_ID, remember_process_id
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.calling import check_callback
@@ -83,17 +87,13 @@ from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.switches import OnActing
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
-from peerupgrade.runtime.reachable import start_reachable
-from peerupgrade.runtime.receivers import Notifying, OnNotification
-from peerupgrade.runtime.serving import serve
-from peerupgrade.runtime.startup import Startup
-from peerupgrade.runtime.version_reader import VersionReader, supported
-from peerupgrade.runtime.waiters import Waiters, finishes_within
+from peerupgrade.runtime.program.version_reader import VersionReader, supported
+from peerupgrade.runtime.resources.connections import Connect, open_ports, place_of
 from peerupgrade.settings import Settings, WorkerSettings, check_name
 from peerupgrade.wording.secrecy import keep_secret, masked
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.operations import Operations
+    from peerupgrade.runtime.operators.operations import Operations
 
 log = logging.getLogger("peerupgrade")
 

@@ -12,8 +12,8 @@ from typing import Any
 from peerupgrade.api.client import Client
 from peerupgrade.core.model.schemes import LIST, parse_scheme
 from peerupgrade.errors import NotFoundError, UnavailableError
+from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.waiters import finishes_within
 from peerupgrade.settings import Settings
 
 _HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is longer

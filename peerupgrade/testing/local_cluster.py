@@ -12,8 +12,8 @@ from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.core.messages.requests import ReleaseHold
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.runtime.disk_writer import DirectWriter
-from peerupgrade.runtime.driver import Ports
+from peerupgrade.runtime.driving.disk_writer import DirectWriter
+from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.settings import Settings
 from peerupgrade.testing.memory import (

@@ -27,7 +27,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons import cluster_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.reference_model.store.state import StoreState
-from peerupgrade.runtime import conditions
+from peerupgrade.runtime.life import conditions
 from peerupgrade.runtime.node import Node
 from peerupgrade.testing.memory import MemoryCluster
 from peerupgrade.testing.virtual_time import VirtualTimeLoop

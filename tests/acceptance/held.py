@@ -15,7 +15,7 @@ from peerupgrade.cli import main
 from peerupgrade.core.messages.requests import Admit, Report
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import TurnStep
-from peerupgrade.runtime.driver import Driver
+from peerupgrade.runtime.driving.driver import Driver
 from tests.support.values import replace
 
 _LOOK_AGAIN_S = 0.02

@@ -9,7 +9,7 @@ import pytest
 from peerupgrade.adapters.disk import FileDisk
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import ExitCode
-from peerupgrade.runtime import local_state
+from peerupgrade.runtime.resources import local_state
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from peerupgrade.adapters.redis import gossip_key
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.packets import Digest, Update
-from peerupgrade.runtime.connections import store_links
+from peerupgrade.runtime.resources.connections import store_links
 from peerupgrade.settings import Settings
 from tests.support.waiting import eventually, until
 

@@ -14,7 +14,7 @@ from peerupgrade.core.messages.inputs import BroadcastReceived
 from peerupgrade.core.messages.replies import Done, SnapshotRead, View
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import UpgradeInProgress
-from peerupgrade.runtime.store_copy import StoreCopy
+from peerupgrade.runtime.operators.store_copy import StoreCopy
 from tests.core.builders import V, member, record, snapshot
 from tests.core.members import formed, operating
 from tests.core.test_master import began, requested

@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.messages.inputs import PersistFailed, Probed
 from peerupgrade.core.model.checks import Check
-from peerupgrade.runtime.cleaning import without_secrets
+from peerupgrade.runtime.driving.cleaning import without_secrets
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks
 
 TEXT = "http://ann:hush@prometheus:9090 does not answer"

@@ -16,7 +16,7 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import ReadRecord
 from peerupgrade.errors import ConfigError, RefusedError, UnavailableError
-from peerupgrade.runtime.connections import open_ports
+from peerupgrade.runtime.resources.connections import open_ports
 
 
 async def is_new(**settings):

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from peerupgrade.core.messages.effects import Persist, PersistedState
-from peerupgrade.runtime.disk_writer import DirectWriter, DiskWriter, disk_writer
-from peerupgrade.runtime.driver import Driver, Ports
+from peerupgrade.runtime.driving.disk_writer import DirectWriter, DiskWriter, disk_writer
+from peerupgrade.runtime.driving.driver import Driver, Ports
 
 pytestmark = pytest.mark.asyncio
 

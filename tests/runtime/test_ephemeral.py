@@ -9,7 +9,7 @@ from peerupgrade.api.responses import members_response
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.raising.bake import EndBake
-from peerupgrade.runtime.fork_memory import ForkMemory
+from peerupgrade.runtime.forks.fork_memory import ForkMemory
 from peerupgrade.testing import rolling
 
 OLD, NEW = ["titles"], ["titles", "cents"]

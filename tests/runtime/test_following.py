@@ -13,8 +13,8 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.mastership import attendance
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.requests import ReadSnapshot, SetHold
-from peerupgrade.runtime import store_copy
-from peerupgrade.runtime.store_copy import StoreCopy
+from peerupgrade.runtime.operators import store_copy
+from peerupgrade.runtime.operators.store_copy import StoreCopy
 from tests.core.builders import member, record, snapshot
 from tests.support.waiting import until
 

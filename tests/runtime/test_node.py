@@ -12,10 +12,10 @@ import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.errors import RefusedError
-from peerupgrade.runtime.conditions import NodeConditions
-from peerupgrade.runtime.disk_writer import disk_writer
+from peerupgrade.runtime.driving.disk_writer import disk_writer
+from peerupgrade.runtime.driving.waiters import Waiters
+from peerupgrade.runtime.life.conditions import NodeConditions
 from peerupgrade.runtime.process_id import remember_process_id
-from peerupgrade.runtime.waiters import Waiters
 
 
 @pytest_asyncio.fixture

@@ -11,7 +11,7 @@ from peerupgrade.core.messages.requests import ReadSnapshot, ReleaseHold, SetHol
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.errors import UnavailableError
-from peerupgrade.runtime.receivers import ReceiverError
+from peerupgrade.runtime.operators.receivers import ReceiverError
 
 
 class Receiver:

@@ -6,7 +6,7 @@ import logging
 import pytest
 
 from peerupgrade import Node, Settings
-from peerupgrade.runtime.reachable import start_reachable
+from peerupgrade.runtime.life.reachable import start_reachable
 
 
 def warnings(caplog):

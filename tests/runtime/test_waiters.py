@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from peerupgrade.runtime.waiters import Waiters, finishes_within
+from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
 
 pytestmark = pytest.mark.asyncio
 

@@ -24,7 +24,7 @@ from pathlib import Path
 import psutil
 
 from peerupgrade.errors import ProgramError
-from peerupgrade.runtime.waiters import finishes_within
+from peerupgrade.runtime.driving.waiters import finishes_within
 
 VARIABLE = "PEERUPGRADE_STARTED_AS"
 _CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"))

@@ -12,7 +12,7 @@ from typing import Any
 
 from peerupgrade.agent.config.configuration import DECLARED, Configuration
 from peerupgrade.reading import bounded
-from peerupgrade.runtime.connections import place_of
+from peerupgrade.runtime.resources.connections import place_of
 
 _VERSIONS = frozenset(
     ("installed", "installed_command", "installed_package", "lowest_supported", "version_list")

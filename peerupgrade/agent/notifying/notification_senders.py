@@ -20,7 +20,7 @@ from peerupgrade.api.structs.base import iso_time
 from peerupgrade.core.explain.notifications import BOOKS, USUAL_EVENTS, Notification
 from peerupgrade.errors import UnavailableError
 from peerupgrade.reading import bounded
-from peerupgrade.runtime.receivers import Notifying, ReceiverError
+from peerupgrade.runtime.operators.receivers import Notifying, ReceiverError
 from peerupgrade.wording.secrecy import keep_secret, masked
 
 SIGNATURE = "Peerupgrade-Signature"

@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 
 from peerupgrade.api.structs.base import iso_time
-from peerupgrade.runtime.cleaning import LOG_FILTER
+from peerupgrade.runtime.driving.cleaning import LOG_FILTER
 
 log = logging.getLogger("peerupgrade")
 

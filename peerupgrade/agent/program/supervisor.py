@@ -51,6 +51,7 @@ from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.errors import ConfigError, DiskError, PeerUpgradeError, ProgramError
+from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.turn_callbacks import (
     ReadInstalled,
@@ -58,7 +59,6 @@ from peerupgrade.runtime.program.turn_callbacks import (
     TurnContext,
     with_timeout,
 )
-from peerupgrade.runtime.waiters import Waiters, finishes_within
 
 log = logging.getLogger("peerupgrade")
 

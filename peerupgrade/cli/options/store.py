@@ -14,7 +14,7 @@ from peerupgrade.agent.config.configuration import DEFAULT_FILE, read_store_sett
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
 from peerupgrade.reading.texts import variable
-from peerupgrade.runtime.connections import place_of
+from peerupgrade.runtime.resources.connections import place_of
 from peerupgrade.runtime.visitor import Visitor
 
 _OF_THE_UNIT = "/etc/peerupgrade/peerupgrade.toml"

@@ -50,8 +50,8 @@ def start_over(
         peerupgrade start-over --cluster greetings --yes
         peerupgrade start-over --config node.toml
     """
-    from peerupgrade.runtime.connections import cluster_directory
-    from peerupgrade.runtime.local_state import delete_cluster, stopped_local_cluster
+    from peerupgrade.runtime.resources.connections import cluster_directory
+    from peerupgrade.runtime.resources.local_state import delete_cluster, stopped_local_cluster
     from peerupgrade.settings import check_name
 
     for name in ("PEERUPGRADE_STORE", "PEERUPGRADE_STORE_FILE"):
@@ -91,7 +91,7 @@ def _configured_cluster(given: str, file: str | None) -> str:
         RefusedError: That cluster is kept elsewhere, so a local one of its name is another cluster.
     """
     from peerupgrade.agent.config.configuration import read_configuration
-    from peerupgrade.runtime.connections import cluster_directory
+    from peerupgrade.runtime.resources.connections import cluster_directory
 
     settings = read_configuration({"cluster": given}, file)
     cluster: str = settings.value("cluster")

@@ -24,8 +24,8 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.ports import Store
-from peerupgrade.runtime.failing_commands import read_failing_commands
-from peerupgrade.runtime.receivers import read_refusals
+from peerupgrade.runtime.operators.failing_commands import read_failing_commands
+from peerupgrade.runtime.operators.receivers import read_refusals
 from peerupgrade.wording.sentences import counted
 
 _SKEW_S_MAX = 5.0

@@ -58,20 +58,20 @@ from peerupgrade.errors import (
     UnknownMemberError,
 )
 from peerupgrade.ports import Traffic
-from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.event_log import Events
-from peerupgrade.runtime.failing_commands import read_failing_commands
-from peerupgrade.runtime.program.application import Application
-from peerupgrade.runtime.raise_log import read_raises
-from peerupgrade.runtime.receivers import (
+from peerupgrade.runtime.driving.driver import Driver, Ports
+from peerupgrade.runtime.driving.event_log import Events
+from peerupgrade.runtime.driving.raise_log import read_raises
+from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
+from peerupgrade.runtime.operators.failing_commands import read_failing_commands
+from peerupgrade.runtime.operators.receivers import (
     Notifying,
     failure_text,
     read_refusals,
     why_not_told,
 )
-from peerupgrade.runtime.store_copy import StoreCopy
-from peerupgrade.runtime.version_reader import VersionReader
-from peerupgrade.runtime.waiters import Waiters, finishes_within
+from peerupgrade.runtime.operators.store_copy import StoreCopy
+from peerupgrade.runtime.program.application import Application
+from peerupgrade.runtime.program.version_reader import VersionReader
 from peerupgrade.telemetry.measurements import Measurements
 from peerupgrade.wording.secrecy import masked
 
@@ -387,8 +387,8 @@ class Operations:
 
     async def doctor(self) -> list[Finding]:
         """Check the servers, keys and clocks that this node depends on, and return the findings."""
-        await import_in_thread("peerupgrade.runtime.doctor")
-        from peerupgrade.runtime.doctor import examine
+        await import_in_thread("peerupgrade.runtime.operators.doctor")
+        from peerupgrade.runtime.operators.doctor import examine
 
         partitions = self.core.config.partitions
         return await examine(self.links, self.ports.store, self.cluster, partitions)

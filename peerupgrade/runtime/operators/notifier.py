@@ -21,14 +21,14 @@ from peerupgrade.core.explain.notifications import (
     new_changes,
 )
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.runtime.operations import Operations
-from peerupgrade.runtime.receivers import (
+from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.operators.operations import Operations
+from peerupgrade.runtime.operators.receivers import (
     Notifying,
     ReceiverError,
     failure_text,
     why_not_told,
 )
-from peerupgrade.runtime.waiters import finishes_within
 
 log = logging.getLogger("peerupgrade")
 

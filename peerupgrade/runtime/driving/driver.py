@@ -55,10 +55,10 @@ from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import NodeCore
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.ports import Bus, Clock, Disk, LockServer, Store, Transport
-from peerupgrade.runtime.cleaning import without_secrets
-from peerupgrade.runtime.disk_writer import DiskWriter, Writer
+from peerupgrade.runtime.driving.cleaning import without_secrets
+from peerupgrade.runtime.driving.disk_writer import DiskWriter, Writer
+from peerupgrade.runtime.driving.raise_log import RaiseLog
 from peerupgrade.runtime.program.application import Application, ApplicationRunner
-from peerupgrade.runtime.raise_log import RaiseLog
 from peerupgrade.telemetry.tracing import span
 
 log = logging.getLogger("peerupgrade")

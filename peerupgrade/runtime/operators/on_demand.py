@@ -20,8 +20,8 @@ from peerupgrade.errors import UnavailableError
 
 if TYPE_CHECKING:
     from peerupgrade.api.server import HttpServer
-    from peerupgrade.runtime.notifier import Notifier
-    from peerupgrade.runtime.operations import Operations
+    from peerupgrade.runtime.operators.notifier import Notifier
+    from peerupgrade.runtime.operators.operations import Operations
 
 
 def operations_class() -> type[Operations]:
@@ -30,8 +30,8 @@ def operations_class() -> type[Operations]:
     Raises:
         UnavailableError: The installation has changed since this process started.
     """
-    _load("peerupgrade.runtime.operations")
-    from peerupgrade.runtime.operations import Operations
+    _load("peerupgrade.runtime.operators.operations")
+    from peerupgrade.runtime.operators.operations import Operations
 
     return Operations
 
@@ -43,8 +43,8 @@ def notifier_class() -> type[Notifier]:
         UnavailableError: The installed files of peerupgrade have changed since this process
             started.
     """
-    _load("peerupgrade.runtime.notifier")
-    from peerupgrade.runtime.notifier import Notifier
+    _load("peerupgrade.runtime.operators.notifier")
+    from peerupgrade.runtime.operators.notifier import Notifier
 
     return Notifier
 
@@ -58,7 +58,7 @@ def server_class() -> type[HttpServer]:
         UnavailableError: The installed files of peerupgrade have changed since this process
             started.
     """
-    _load("peerupgrade.runtime.operations")
+    _load("peerupgrade.runtime.operators.operations")
     _load("peerupgrade.api.server")
     from peerupgrade.api.server import HttpServer
 

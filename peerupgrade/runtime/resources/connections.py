@@ -31,9 +31,9 @@ from peerupgrade.core.messages.requests import ReadRecord
 from peerupgrade.core.refusals import other_store_error
 from peerupgrade.errors import ConfigError, DiskError, UnavailableError
 from peerupgrade.ports import Disk
-from peerupgrade.runtime.disk_writer import DirectWriter, disk_writer
-from peerupgrade.runtime.driver import Ports
-from peerupgrade.runtime.serving import read_access, read_certificate
+from peerupgrade.runtime.driving.disk_writer import DirectWriter, disk_writer
+from peerupgrade.runtime.driving.driver import Ports
+from peerupgrade.runtime.operators.serving import read_access, read_certificate
 from peerupgrade.settings import Settings, split_address
 
 _log = logging.getLogger("peerupgrade")

@@ -24,16 +24,16 @@ from peerupgrade.core.refusals import (
     version_message,
 )
 from peerupgrade.errors import RefusedError, UnavailableError
-from peerupgrade.runtime.driver import Driver, Ports
-from peerupgrade.runtime.failed_start import (
+from peerupgrade.runtime.driving.driver import Driver, Ports
+from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
+from peerupgrade.runtime.life.failed_start import (
     downgrade_command,
     forming_warning,
     late_rollback,
     start_over_hint,
     stuck_verification,
 )
-from peerupgrade.runtime.wait_notice import PATIENCE_S, WaitNotice
-from peerupgrade.runtime.waiters import Waiters, finishes_within
+from peerupgrade.runtime.life.wait_notice import PATIENCE_S, WaitNotice
 from peerupgrade.settings import Settings
 
 _log = logging.getLogger("peerupgrade")

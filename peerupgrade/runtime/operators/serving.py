@@ -20,7 +20,7 @@ from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.tokens import Scope, Token, read_tokens
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.runtime.on_demand import server_class
+from peerupgrade.runtime.operators.on_demand import server_class
 from peerupgrade.settings import Settings, is_loopback, is_wildcard, split_address
 
 log = logging.getLogger("peerupgrade")

@@ -1,0 +1,1 @@
+"""Connects a node with the processes that are forked from its own."""

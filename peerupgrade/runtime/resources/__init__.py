@@ -1,0 +1,1 @@
+"""Opens, checks and deletes what a node needs outside: its store, directory and sockets."""
