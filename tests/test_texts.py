@@ -51,7 +51,6 @@ OWN_FILES = {
     "cli/reference.py": "the guide",
     "cli/run/init.py": "the unit in the package",
     "guide/__init__.py": "the guide",
-    "runtime/operators/on_demand.py": "the package's own version",
     "testing/gates.py": "Python modules, which declare their encoding",
     "ui/__init__.py": "the page in the package",
 }
@@ -106,7 +105,7 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
         "agent/upgrading/reboots.py",
         "api/discovery.py",
     }
-    of_python = {"agent/steps/packages.py", "runtime/operators/on_demand.py", "testing/gates.py"}
+    of_python = {"agent/steps/packages.py", "testing/gates.py"}
     of_package = {place for place in found if place.startswith(("cli/", "guide/", "ui/"))}
     assert found - of_package == {"adapters/redis/scripts.py", *of_kernel, *of_python}
 

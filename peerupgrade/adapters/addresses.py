@@ -7,7 +7,7 @@ import errno
 import logging
 import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
@@ -15,6 +15,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Any, TypeAlias
 
+from peerupgrade.adapters.threads import in_thread, unpatched
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import split_address
 
@@ -44,7 +45,7 @@ async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str
         ConfigError: An entry does not have the form `host:port`.
     """
     entries = [split_address(entry) for entry in join]
-    lookups = [asyncio.create_task(_look_up(host, port)) for host, port in entries]
+    lookups = [asyncio.create_task(_addresses_at(host, port)) for host, port in entries]
     if not lookups:
         return []
     try:
@@ -64,9 +65,16 @@ async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str
     return list(addresses)
 
 
-async def _look_up(host: str, port: int) -> list[str]:
-    loop = asyncio.get_running_loop()
-    results = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+async def look_up(host: str, port: int, kind: int) -> list[tuple[Any, ...]]:
+    """Return what `socket.getaddrinfo` does, without asyncio's thread pool (see `threads.py`)."""
+    getaddrinfo: Callable[..., list[tuple[Any, ...]]] = unpatched("socket", "getaddrinfo")
+    with suppress(socket.gaierror):  # an IP address needs no thread
+        return getaddrinfo(host, port, 0, kind, 0, socket.AI_NUMERICHOST)
+    return await in_thread(getaddrinfo, host, port, 0, kind)
+
+
+async def _addresses_at(host: str, port: int) -> list[str]:
+    results = await look_up(host, port, socket.SOCK_DGRAM)
     return [to_text((str(address[0]), port)) for *_, address in results]
 
 
@@ -74,7 +82,7 @@ async def addresses_of(host: str) -> list[str]:
     """Return the IP addresses of a host; none if its name cannot be resolved in time."""
     try:
         async with asyncio.timeout(RESOLVE_S):
-            return [split_address(address)[0] for address in await _look_up(host, 0)]
+            return [split_address(address)[0] for address in await _addresses_at(host, 0)]
     except (OSError, UnicodeError):  # UnicodeError: not a valid name
         return []
 
@@ -86,10 +94,9 @@ async def resolve_one(what: str, address: str) -> SocketAddress:
         ConfigError: The host has no address.
     """
     host, port = split_address(address)
-    loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(RESOLVE_S):
-            results = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+            results = await look_up(host, port, socket.SOCK_DGRAM)
     except (OSError, UnicodeError) as error:  # UnicodeError: not a valid name
         raise ConfigError(
             f"{what} is {address}, which has no address ({str(error) or 'no answer in time'})",

@@ -214,6 +214,7 @@ class FileDisk:
     def close(self) -> None:
         """Close the file and release the directory."""
         self._close_file()
+        fcntl.flock(self._directory_fd, fcntl.LOCK_UN)  # a forked process may have a copy
         os.close(self._directory_fd)
 
 

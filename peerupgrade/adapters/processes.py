@@ -1,12 +1,17 @@
-"""Child processes that end with their parent."""
+"""Starts child processes, and lets them end with their parent."""
 
 from __future__ import annotations
 
 import ctypes
 import os
 import signal
+import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from peerupgrade.adapters.threads import unpatched
 
 
 def die_with_parent(
@@ -36,3 +41,9 @@ def die_with_parent(
             os._exit(1)
 
     return request
+
+
+def start_process(command: Sequence[str | Path], **options: Any) -> subprocess.Popen[bytes]:
+    """Do what `subprocess.Popen` does, in any thread; gevent's own works only in the main one."""
+    process: subprocess.Popen[bytes] = unpatched("subprocess", "Popen")(command, **options)
+    return process

@@ -29,7 +29,7 @@ from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.operators.failing_commands import report_failing_commands
 from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.application import LookUp
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.hook_callbacks import HookOfCommand
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled, RunStep, TurnContext
 from peerupgrade.runtime.resources.connections import Connect, open_ports
@@ -93,7 +93,7 @@ class AgentNode(Node):
 
     def listen_with(self, listener: Listener) -> None:
         """Let `serve` use sockets that are already open, instead of opening its own."""
-        self._internals.listener = listener
+        self._internals.role.listener = listener
 
     def program_changed(self, state: ProgramState, how: str = "") -> None:
         """Report that the program was started, has exited, or was stopped on purpose.
@@ -274,6 +274,6 @@ def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
 
     async def run(context: TurnContext) -> str | None:
         await node.update_labels()
-        return None if prepare is None else await call(prepare, context)
+        return None if prepare is None else await call_step(prepare, context)
 
     return run

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from importlib import import_module
+
+from peerupgrade.adapters.threads import in_thread
 
 
 async def import_in_thread(module: str) -> None:
     """Load a module in a thread, so that a following `import` statement finds it at once."""
     if module not in sys.modules:
-        await asyncio.to_thread(import_module, module)
+        await in_thread(import_module, module)

@@ -6,7 +6,6 @@ field `live` is false.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import aclosing, contextmanager
@@ -16,6 +15,7 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from peerupgrade import ui
+from peerupgrade.adapters.threads import in_thread
 from peerupgrade.api import responses
 from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
@@ -111,11 +111,11 @@ class Handlers:
 
     @_answers(Contract.guide)
     async def _guide(self, _: NoParameters) -> str:
-        return with_old_headings("index", await asyncio.to_thread(html_page, "index", "guide/"))
+        return with_old_headings("index", await in_thread(html_page, "index", "guide/"))
 
     @_answers(Contract.guide_page)
     async def _guide_page(self, request: requests.GuidePage) -> str:
-        return with_old_headings(request.topic, await asyncio.to_thread(html_page, request.topic))
+        return with_old_headings(request.topic, await in_thread(html_page, request.topic))
 
     @_answers(Contract.ui)
     async def _ui(self, _: NoParameters) -> str:
@@ -160,7 +160,7 @@ class Handlers:
     async def _openapi(self, _: NoParameters) -> dict[str, Any]:
         from peerupgrade.api.openapi import document
 
-        return await asyncio.to_thread(document)
+        return await in_thread(document)
 
     @_answers(Contract.node)
     async def _node(self, _: NoParameters) -> status.NodeInfo:
@@ -446,7 +446,7 @@ class Handlers:
             ],
         )
         # In a thread, because simulating a large cluster takes a while.
-        plan = await asyncio.to_thread(make_plan, snapshot, question)
+        plan = await in_thread(make_plan, snapshot, question)
         plan = msgspec.structs.replace(plan, warnings=(*plan.warnings, *unknown))
         return responses.plan_response(report, plan, no_rehearsal)
 

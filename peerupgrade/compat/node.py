@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import functools
 import inspect
+import logging
 from collections.abc import Awaitable, Callable
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from peerupgrade.boundary import boundary
 from peerupgrade.compat.names import warn
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import DetailsChanged, Input
@@ -140,7 +142,15 @@ class _OldMethods:
 
     def watch(self, watcher: Callable[[], None]) -> None:
         """Call a function whenever the state of the node may have changed."""
-        self._internals.after_input.append(watcher)
+
+        def watch() -> None:
+            try:
+                with boundary():
+                    watcher()
+            except Exception:
+                logging.getLogger("peerupgrade").exception("The function of `Node.watch` failed.")
+
+        self._internals.after_input.append(watch)
 
     def __dir__(self) -> list[str]:
         """Keep the old methods out of the completions of shells, notebooks and debuggers."""

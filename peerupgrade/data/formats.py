@@ -14,6 +14,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from peerupgrade.boundary import boundary
 from peerupgrade.core.messages.requests import Conversion, StoredDocument
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
@@ -125,6 +126,7 @@ class Formats:
             )
         return str(fitting[-1].version)
 
+    @boundary()
     def encode(self, value: Any, given: str | None, wanted: str) -> bytes:
         """Convert a value from the format `given` to `wanted`, and encode it for storage.
 
@@ -234,6 +236,7 @@ class Formats:
                 continue
         return unkept
 
+    @boundary()
     def _decode(self, document: StoredDocument, end: int) -> Any:
         begin = self._index(document.format)
         try:
@@ -251,6 +254,7 @@ class Formats:
             value = fmt.upgrade(value)
         return value
 
+    @boundary()
     def _encode(self, value: Any, place: int) -> bytes:
         """Encode a value in the format at index `place` of the list of formats.
 

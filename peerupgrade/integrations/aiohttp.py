@@ -39,7 +39,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
-        node.expect_startup()
+        node.expect_startup()  # mutant: aiohttp startup
         async with running_reachable(node):
             starting = asyncio.create_task(report_startup())
             try:
@@ -64,7 +64,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         is_websocket = upgrade is not None and upgrade.strip().lower() == "websocket"
         if is_websocket or (unguarded != () and is_unguarded(request)):
             return await handler(request)
-        name, guards = f"{request.method} {request.path}", internals.application.guards
+        name, guards = f"{request.method} {request.path}", internals.process.run.guards
         operation = guards.begin_if_steady(name)
         if operation is None:
             return await _guarded(node, name, request, handler)

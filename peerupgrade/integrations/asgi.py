@@ -36,8 +36,8 @@ class NodeMiddleware:
 
     Args:
         app: The ASGI application to wrap.
-        node: A node that is not running; it starts before the application and stops after it. If
-            the server sends no lifespan events, it starts with the first request.
+        node: The node, which starts before the application and stops after it, unless it runs
+            already. If the server sends no lifespan events, it starts with the first request.
         unguarded: The paths of requests to pass through untouched, because they last long, such as
             streams of events, or because they must always work, such as health checks. Give them as
             in the application's routes, without the prefix of a proxy or an outer application.
@@ -55,7 +55,7 @@ class NodeMiddleware:
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """Handle one ASGI connection, or the application's lifespan events."""
         scope["peerupgrade"] = self._node
-        if scope["type"] == "lifespan":
+        if scope["type"] == "lifespan" and not self._node.is_running:
             self._has_lifespan = True
             try:
                 await _Lifespan(self._node, receive, send).run(self._app, scope)
@@ -68,7 +68,7 @@ class NodeMiddleware:
             return
         if starting is not None and not starting.done():
             await asyncio.wait([starting], timeout=_START_S)
-        name, guards = f"{scope['method']} {scope['path']}", self._internals.application.guards
+        name, guards = f"{scope['method']} {scope['path']}", self._internals.process.run.guards
         operation = guards.begin_if_steady(name)
         if operation is None:
             await self._guarded(name, scope, receive, send)
@@ -170,7 +170,7 @@ class _Lifespan:
     async def run(self, app: Application, scope: Message) -> None:
         """Start the node, run the application, and stop the node."""
         self._startup = await self._receive()
-        self._node.expect_startup()
+        self._node.expect_startup()  # mutant: ASGI startup
         try:
             async with running_reachable(self._node):
                 await self._run_application(app, scope)
@@ -182,9 +182,18 @@ class _Lifespan:
     async def _run_application(self, app: Application, scope: Message) -> None:
         try:
             await app(scope, self._receive_again, self._answer)
-        except Exception:
-            if self._has_answered:
+        except Exception as error:
+            if self._has_answered or self._startup is None:  # mutant: ASGI error
                 raise
+            # By raising before it reads any event, an application says that it knows no lifespans.
+            is_clear = "lifespan" in str(error)
+            log.log(
+                logging.INFO if is_clear else logging.WARNING,
+                "The application is taken to have no startup, because it raised %r before it read"
+                " the startup event.",
+                error,
+                exc_info=not is_clear,
+            )
         if not self._has_answered:  # it knows nothing of lifespans, as those of Django
             await self._answer({"type": "lifespan.startup.complete"})
             await self._receive()

@@ -12,9 +12,7 @@ version could rise and lock its replacement out (R52).
 from __future__ import annotations
 
 import fcntl
-import multiprocessing
 import os
-import traceback
 from dataclasses import fields, replace
 from itertools import count
 from pathlib import Path
@@ -22,6 +20,7 @@ from pathlib import Path
 from peerupgrade.adapters.disk import WORKER_LOCK, open_state_directory
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.resources.connections import state_directory
 from peerupgrade.settings import Settings, WorkerSettings
 
@@ -47,7 +46,7 @@ def worker_settings(settings: Settings) -> Settings:
         settings = WorkerSettings(**given)
         end_with_parent = die_with_parent(os.getppid())
         if end_with_parent is not None:
-            end_with_parent()  # both servers leave their workers behind if they are killed
+            end_with_parent()  # servers leave their workers behind if they are killed
     for number in count(1):
         state_dir = f"{settings.state_dir}/{number}" if settings.state_dir else ""
         own = replace(settings, name=f"{settings.name}-{number}", state_dir=state_dir)
@@ -57,24 +56,18 @@ def worker_settings(settings: Settings) -> Settings:
 
 
 def _is_worker() -> bool:
-    """True if uvicorn or gunicorn has started this process as a worker.
+    """True if uvicorn, gunicorn or uWSGI has started this process as a worker.
 
     Raises:
         ConfigError: This process is gunicorn's master.
     """
-    # gunicorn forks within `spawn_worker`, so its workers have that function on their stack.
-    callers = {
-        frame.f_code.co_name
-        for frame, _ in traceback.walk_stack(None)
-        if frame.f_globals.get("__name__") == "gunicorn.arbiter"
-    }
-    if callers and "spawn_worker" not in callers:
+    if servers.is_gunicorn() and not servers.is_worker():
         raise ConfigError(
             "gunicorn loads the application before it starts its workers (--preload, or preload_app"
             " in its configuration), so all of them would be the same member",
             hint="start gunicorn without it",
         )
-    return bool(callers) or multiprocessing.parent_process() is not None
+    return servers.is_worker()
 
 
 def _lock(directory: Path) -> bool:

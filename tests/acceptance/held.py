@@ -64,7 +64,7 @@ class HeldDriver(Driver):
 
 
 if __name__ == "__main__":
-    from peerupgrade.runtime import node
+    from peerupgrade.runtime.life import run
 
-    node.Driver = HeldDriver
+    run.Driver = HeldDriver
     sys.exit(main(sys.argv[1:]))

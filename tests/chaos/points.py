@@ -12,6 +12,7 @@ from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.data.formats import Formats
 from peerupgrade.runtime import node as runtime_node
+from peerupgrade.runtime.life import run as node_run
 from peerupgrade.runtime.program import application
 from peerupgrade.sim import crashpoints
 from peerupgrade.sim.crashpoints import lock_deed, stored_deed
@@ -178,7 +179,7 @@ def install(points):
         async def run(self, *args):
             return await points.around("turn", super().run(*args))
 
-    class Guards(runtime_node.Guards):
+    class Guards(node_run.Guards):
         async def drained(self, *args):
             await points.around("drain", super().drained(*args))
 
@@ -192,7 +193,7 @@ def install(points):
 
     Formats.convert_all = armed_convert_all
     runtime_node.Node.__init__.__kwdefaults__["connect"] = armed
-    runtime_node.Guards = Guards
+    node_run.Guards = Guards
     application.SwitchCallbacks, application.Hooks, application.TurnCallbacks = (
         SwitchCallbacks,
         Hooks,

@@ -167,7 +167,7 @@ async def test_an_upgrade_converts_every_record(cluster):
     await cluster.data_is("2.0")
     report = await node.operations.report()
     assert report.snapshot.collections["notes"].counts == {"2.0": 501}
-    raw = await node._started.ports.store.call(Scan("notes", "0", 10_000))
+    raw = await node._internals.started.ports.store.call(Scan("notes", "0", 10_000))
     assert {record.format for _, record in raw.documents} == {"2.0"}
     record = await node.collection("notes").get("kept")
     assert (record.value, record.stamp) == (note("as it was"), kept)
@@ -251,9 +251,11 @@ async def test_a_paused_conversion_waits(cluster):
 async def test_a_write_under_an_old_acting_version_is_refused(cluster):
     node = await cluster.start("a", "1.0", register_1)
     notes = node.collection("notes")
-    origin = node._current_writer()
-    node._current_writer = None  # as a paused process, it does not notice
-    notes._access = type(notes._access)(node._call_store, lambda: origin, node._application.latency)
+    origin = notes._access.current_writer()
+    notes._access.current_writer = None  # as a paused process, it does not notice
+    notes._access = type(notes._access)(
+        notes._access.call, lambda: origin, node._application.latency
+    )
     await cluster.stop("a")
     await cluster.start("a", "2.0", register_2)
     await cluster.data_is("2.0")
@@ -280,7 +282,9 @@ async def test_a_refused_write_names_its_cause(cluster, reason, cause):
     async def refuse(_request):
         return Stale(reason)
 
-    notes._access = type(notes._access)(refuse, node._current_writer, node._application.latency)
+    notes._access = type(notes._access)(
+        refuse, notes._access.current_writer, node._application.latency
+    )
     with pytest.raises(StaleVersionError, match=cause):
         await notes.put("k", "late")
 
@@ -291,7 +295,7 @@ async def test_a_connection_that_breaks_is_one_error_for_everything_under_way_on
     node = await cluster.start("a", "1.0", register_1)
     notes = node.collection("notes")
     await notes.put("k", "text")
-    lane = node._started.ports.store._store._data._lanes[0]
+    lane = node._internals.started.ports.store._store._data._lanes[0]
     async with lane.use("wait") as line:
         waiting = asyncio.create_task(lane_read(lane))
         await asyncio.sleep(0.05)
@@ -352,7 +356,7 @@ async def test_large_records_are_read_and_converted_in_small_pages(cluster, monk
     notes = node.collection("notes")
     for number in range(600):  # more than a server keeps in one piece
         await notes.put(f"k{number}", "x" * 5000)
-    data = node._started.ports.store._store._data
+    data = node._internals.started.ports.store._store._data
     pages, cursor = [], "0"
     while cursor != "0" or not pages:
         reply = await data.call(Scan("notes", cursor, 500))

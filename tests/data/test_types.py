@@ -13,7 +13,7 @@ import pytest
 from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.data import types
 from peerupgrade.data.formats import Formats
-from peerupgrade.runtime import node as node_module
+from peerupgrade.runtime.life import declaration
 from tests.support.values import replace
 
 DAY = date(2026, 1, 2)
@@ -132,9 +132,9 @@ async def test_the_log_names_the_moment_from_which_types_are_kept(cluster, caplo
         node.collection("notes").format("1.0")
         node.collection("texts", plain=True).format("1.0")
 
-    config = node_module._config
+    config = declaration._config
     with monkeypatch.context() as older:
-        older.setattr(node_module, "_config", lambda *a: replace(config(*a), highest_level=2))
+        older.setattr(declaration, "_config", lambda *a: replace(config(*a), highest_level=2))
         old = await cluster.start("old", "1.0", register)
     notes = (await cluster.start("new", "1.0", register)).collection("notes")
     await notes.put("day", DAY)

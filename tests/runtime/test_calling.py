@@ -8,11 +8,11 @@ import pytest
 
 import peerupgrade
 from peerupgrade import ConfigError, DataError, Node, Settings, VersionError
-from peerupgrade.runtime.program import calling
+from peerupgrade.runtime.program import blocked_loop
 
 
 async def test_a_callback_that_blocks_is_reported_with_its_stack(cluster, caplog, monkeypatch):
-    monkeypatch.setattr(calling, "_BLOCKED_S", 0.05)
+    monkeypatch.setattr(blocked_loop, "_BLOCKED_S", 0.05)
 
     def release(node):
         @node.on_acting
@@ -28,7 +28,7 @@ async def test_a_callback_that_blocks_is_reported_with_its_stack(cluster, caplog
 
 
 async def test_a_callback_that_waits_does_not_block(cluster, caplog, monkeypatch):
-    monkeypatch.setattr(calling, "_BLOCKED_S", 2.0)
+    monkeypatch.setattr(blocked_loop, "_BLOCKED_S", 2.0)
     await cluster.start("a", "1.0", lambda node: node.on_acting(wait))
     assert "blocks" not in caplog.text
 

@@ -2,13 +2,12 @@
 
 import asyncio
 import threading
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from peerupgrade.core.messages.effects import Persist, PersistedState
-from peerupgrade.runtime.driving.disk_writer import DirectWriter, DiskWriter, disk_writer
+from peerupgrade.runtime.driving.disk_writer import DirectWriter, DiskWriter
 from peerupgrade.runtime.driving.driver import Driver, Ports
 
 pytestmark = pytest.mark.asyncio
@@ -51,17 +50,12 @@ async def test_nothing_is_reported_before_submit_returns(make):
     assert await asyncio.wait_for(reported.get(), 120) is None
 
 
-async def test_a_disk_that_hangs_delays_no_other(tmp_path, monkeypatch):
-    gate, other = threading.Event(), tmp_path / "other"
-    other.mkdir()
-    devices = {tmp_path: 1, other: 2}
-    monkeypatch.setattr(Path, "stat", lambda path: SimpleNamespace(st_dev=devices[path]))
-    hanging = asyncio.create_task(done(disk_writer(tmp_path), lambda: gate.wait(120) and None))
-    assert await done(disk_writer(other), lambda: None) is None
-    assert not hanging.done()
-    gate.set()
-    await hanging
-    assert disk_writer(tmp_path) is disk_writer(tmp_path)
+async def test_the_thread_ends_with_its_writer():
+    writer, threads = DiskWriter(), []
+    await done(writer, lambda: threads.append(threading.current_thread()))
+    writer.close()
+    await asyncio.to_thread(threads[0].join, 120)
+    assert not threads[0].is_alive()
 
 
 async def test_a_failed_probe_is_reported():
@@ -117,7 +111,7 @@ async def test_a_driver_that_is_closed_has_written_everything():
     disk = _SlowDisk()
     clock = SimpleNamespace(now_s=lambda: 0.0)
     ports = Ports(None, (), None, disk, clock)
-    driver = Driver(_Quiet(), ports, SimpleNamespace(measured=None), lambda _: None)
+    driver = Driver(_Quiet(), ports, SimpleNamespace(measured=None), None, lambda _: None)
     driver.feed(None)
     assert await asyncio.to_thread(disk.begun.wait, 5)
     closing = asyncio.create_task(driver.close())

@@ -9,7 +9,7 @@ from peerupgrade.api.responses import members_response
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.raising.bake import EndBake
-from peerupgrade.runtime.forks.fork_memory import ForkMemory
+from peerupgrade.runtime.forks import servers
 from peerupgrade.testing import rolling
 
 OLD, NEW = ["titles"], ["titles", "cents"]
@@ -135,8 +135,8 @@ async def test_a_node_that_starts_without_a_store_never_guesses(cluster, caplog)
 
 
 async def test_a_new_worker_does_not_wait_for_a_restarted_store(cluster, monkeypatch):
-    record = (await start(cluster, "killed", NEW)).status().record
-    monkeypatch.setattr(ForkMemory, "recall", lambda _self: record)
+    await start(cluster, "killed", NEW)
+    monkeypatch.setattr(servers, "is_worker", lambda: True)
     await cluster.crash("killed")
     cluster.store.restart()
     now_s = asyncio.get_running_loop().time

@@ -1,7 +1,6 @@
 """What a node tells the program in which it runs."""
 
 import asyncio
-import os
 import threading
 
 import pytest
@@ -12,10 +11,8 @@ import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.errors import RefusedError
-from peerupgrade.runtime.driving.disk_writer import disk_writer
 from peerupgrade.runtime.driving.waiters import Waiters
 from peerupgrade.runtime.life.conditions import NodeConditions
-from peerupgrade.runtime.process_id import remember_process_id
 
 
 @pytest_asyncio.fixture
@@ -73,24 +70,6 @@ async def test_threads_use_the_node_in_event_loops_of_their_own(tmp_path, server
             resume.set()
         await operating
         await asyncio.to_thread(asyncio.run, node.wait_settled("2.0", timeout_s=10))
-
-
-@pytest.mark.asyncio
-async def test_a_forked_process_does_not_use_the_node(tmp_path, server, monkeypatch, caplog):
-    settings = peerupgrade.Settings(
-        name="a", installed="1.0", store=server.url, state_dir=str(tmp_path), quarantine_s=0.1
-    )
-    node = peerupgrade.Node(settings)
-    notes = node.collection("notes")
-    notes.format("1.0")
-    async with node:
-        with monkeypatch.context() as child:
-            child.setattr(os, "getpid", lambda: 1)
-            remember_process_id()
-            assert node.is_active("1.0")
-            with pytest.raises(peerupgrade.UnavailableError, match="this one was forked"):
-                await notes.get("monday")
-        assert "so `is_active` never changes here" in caplog.text
 
 
 def test_a_node_may_be_entered_any_number_of_times_in_one_event_loop_or_several(tmp_path):
@@ -155,7 +134,9 @@ async def test_a_node_says_the_acting_version_before_it_has_saved_it(tmp_path, s
 
     @node.before("2.0")
     async def block_the_disk(_context):
-        disk_writer(tmp_path).submit(lambda: disk_works.wait(120) and None, lambda _: None)
+        node._internals.started.ports.writer.submit(
+            lambda: disk_works.wait(120) and None, lambda _: None
+        )
 
     async with node, asyncio.timeout(120):
         node.installed_changed("2.0")

@@ -43,7 +43,9 @@ async def main():
         seen = {"loaded": [name for name in LATE if name in sys.modules]}
         source = pathlib.Path(peerupgrade.__file__)
         if event == "replaced":
-            source.write_text(source.read_text().replace(peerupgrade.__version__, "99.0"))
+            installed = source.parents[1] / "peerupgrade-99.0.dist-info"
+            installed.mkdir()
+            (installed / "METADATA").write_text("Version: 99.0")
         elif event == "removed":
             shutil.rmtree(source.parent)
         Slow.loop = asyncio.get_running_loop()

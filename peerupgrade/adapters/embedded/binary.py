@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peerupgrade.adapters.processes import start_process
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
 from peerupgrade.reading.texts import variable
@@ -155,7 +156,7 @@ def _print_version(path: str) -> str:
 
     The pipe is read only after the program has ended, so the pipe's size limits the output.
     """
-    with subprocess.Popen(
+    with start_process(
         [path, "--version"],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,

@@ -33,7 +33,8 @@ from urllib.parse import quote
 from peerupgrade.adapters.embedded.address import Address, choose_address, quoted
 from peerupgrade.adapters.embedded.binary import HOW_TO_GET_A_SERVER, ServerBinary, find_server
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
-from peerupgrade.adapters.processes import die_with_parent
+from peerupgrade.adapters.processes import die_with_parent, start_process
+from peerupgrade.adapters.threads import in_thread
 from peerupgrade.errors import ConfigError, DiskError, ProgramError, UnavailableError
 from peerupgrade.reading import bounded
 
@@ -187,7 +188,7 @@ class EmbeddedServer:
         if self._process is not None:
             self._forget()  # it has died
         if self._binary is None:
-            self._binary = await asyncio.to_thread(find_server)
+            self._binary = await in_thread(find_server)
         try:
             make_private(self._data_dir)
             self._lock = await DirectoryLock.acquire(self._data_dir)
@@ -270,7 +271,7 @@ class EmbeddedServer:
         assert self._lock is not None
         log_fd = os.open(self._log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         try:
-            process = subprocess.Popen(
+            process = start_process(
                 [binary.path, "-"],
                 stdin=subprocess.PIPE,
                 # Output from before it has read its configuration belongs in the log, too.
@@ -278,7 +279,7 @@ class EmbeddedServer:
                 stderr=log_fd,
                 start_new_session=True,
                 pass_fds=(self._lock.fd,),
-                preexec_fn=die_with_parent(os.getpid()),  # noqa: PLW1509 - see there why it is safe
+                preexec_fn=die_with_parent(os.getpid()),  # see there why it is safe
             )
         except OSError as error:
             raise ProgramError(

@@ -27,7 +27,9 @@ from urllib.parse import urlsplit
 
 from peerupgrade.adapters.embedded.directory import make_private, try_lock
 from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
+from peerupgrade.adapters.processes import start_process
 from peerupgrade.adapters.replacing import replace_text
+from peerupgrade.adapters.threads import in_thread
 from peerupgrade.errors import ConfigError, DiskError, ProgramError
 from peerupgrade.reading import bounded
 
@@ -50,7 +52,7 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
             stack.callback(os.close, users_fd)
             while not try_lock(users_fd, fcntl.LOCK_SH):  # noqa: ASYNC110 - a keeper is ending
                 await asyncio.sleep(_POLL_S)
-            await asyncio.to_thread(_ensure_running, directory)
+            await in_thread(_ensure_running, directory)
             url = bounded.file_text(directory / "url")
         except OSError as error:
             raise DiskError(
@@ -61,7 +63,7 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
         async def ensure() -> bool:
             if _has_server(directory):
                 return False
-            await asyncio.to_thread(_ensure_running, directory)
+            await in_thread(_ensure_running, directory)
             return True
 
         async with keep_running(directory, ensure):
@@ -106,7 +108,7 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
     `starting_fd` holds the lock that keeps other nodes from starting a server at the same time. The
     background process inherits it.
     """
-    done = subprocess.run(
+    keeper = start_process(
         [sys.executable, "-m", __name__, str(directory), str(starting_fd)],
         # So that the keeper finds the same packages, including the server in the wheel.
         env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
@@ -116,11 +118,10 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
         stderr=subprocess.STDOUT,
         start_new_session=True,
         pass_fds=(starting_fd,),
-        text=True,
-        check=False,
     )
-    if done.stdout.strip() != _STARTED:
-        raise ProgramError(done.stdout.strip() or f"no server was started in {directory}")
+    said = keeper.communicate()[0].decode(errors="replace").strip()
+    if said != _STARTED:
+        raise ProgramError(said or f"no server was started in {directory}")
 
 
 def _keep(directory: Path, starting_fd: int) -> None:

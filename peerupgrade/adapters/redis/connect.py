@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -18,8 +19,11 @@ from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.sentinels import Sentinels
 from peerupgrade.adapters.redis.url import Address, StoreUrl, parse_store_url
+from peerupgrade.boundary import boundary
 from peerupgrade.errors import ConfigError, PeerUpgradeError, UnavailableError
-from peerupgrade.wording.secrecy import keep_secret
+from peerupgrade.wording.secrecy import keep_secret, masked
+
+_log = logging.getLogger("peerupgrade")
 
 _REDIRECTIONS_MAX = 5
 
@@ -32,7 +36,7 @@ class Access:
     """
 
     def __init__(self, url: StoreUrl, read_url: Callable[[], str] | None = None) -> None:
-        self._read_url = read_url
+        self._read_url, self._failure = read_url, ""
         self._set(url)
         self.sentinels = Sentinels(lambda: self.url)
 
@@ -48,9 +52,15 @@ class Access:
         if self._read_url is None:
             return False
         try:
-            new_url = parse_store_url(self._read_url())
-        except ConfigError:
+            with boundary():
+                new_url = parse_store_url(self._read_url())
+        except Exception as error:  # noqa: BLE001 - the next connection asks again
+            failure = masked(f"{type(error).__name__}: {error}")
+            if failure != self._failure:
+                _log.warning("The store's URL could not be read again: %s", failure)
+            self._failure = failure
             return False
+        self._failure = ""
         if new_url == self.url or _without_secrets(new_url) != _without_secrets(self.url):
             return False
         self._set(new_url)

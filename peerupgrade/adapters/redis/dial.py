@@ -7,6 +7,7 @@ import socket
 import ssl
 from typing import TypeVar
 
+from peerupgrade.adapters.addresses import look_up
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.errors import ConfigError
@@ -41,7 +42,7 @@ async def dial(
         await loop.create_unix_connection(lambda: line, url.path)
     else:
         tls = _tls_of(url) if url.tls else None
-        transport, _ = await loop.create_connection(lambda: line, *address, ssl=tls)
+        transport = await _connect(line, address, tls)
         _detect_dead_peer(transport.get_extra_info("socket"))
     commands: list[tuple[str | int, ...]] = [("HELLO", 3), ("PING",)]
     if db:
@@ -56,6 +57,24 @@ async def dial(
         await line.aclose()
         raise
     return line
+
+
+async def _connect(line: Line, address: Address, tls: ssl.SSLContext | None) -> asyncio.Transport:
+    """Connect to the first IP address of a host that accepts the connection."""
+    host, port = address
+    errors = []
+    for *_, (ip, *_) in await look_up(host, port, socket.SOCK_STREAM):
+        try:
+            transport, _ = await asyncio.get_running_loop().create_connection(
+                lambda: line, ip, port, ssl=tls, server_hostname=host if tls else None
+            )
+        except ssl.SSLError:
+            raise
+        except OSError as error:
+            errors.append(error)
+        else:
+            return transport
+    raise errors[-1]
 
 
 def _tls_of(url: StoreUrl) -> ssl.SSLContext:

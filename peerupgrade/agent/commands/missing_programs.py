@@ -24,7 +24,7 @@ from peerupgrade.agent.config.working_directory import located, lost_directory, 
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.application import LookUp
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 from peerupgrade.wording.secrecy import masked
 
@@ -100,7 +100,7 @@ def with_lookup(look_up: LookUp, prepare: RunStep | None) -> RunStep:
     """
 
     async def run(context: TurnContext) -> str | None:
-        note = None if prepare is None else await call(prepare, context)
+        note = None if prepare is None else await call_step(prepare, context)
         for problem in look_up(context.version):
             raise problem
         return note

@@ -12,7 +12,7 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.refusals import version_message
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 log = logging.getLogger("peerupgrade")
@@ -52,7 +52,7 @@ def with_support_check(
     """
 
     async def run(context: TurnContext) -> str | None:
-        note = None if prepare is None else await call(prepare, context)
+        note = None if prepare is None else await call_step(prepare, context)
         try:
             text = await lowest_supported_by(command, context.version)
             version, lowest = scheme().parse_supported(context.version, text)

@@ -52,7 +52,7 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.errors import ConfigError, DiskError, PeerUpgradeError, ProgramError
 from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import (
     ReadInstalled,
     RunStep,
@@ -281,7 +281,7 @@ class Supervisor:
             self._in_turn = False
             if not self._goes_on():
                 await self._until_gone()
-            return await call(install, context)
+            return await call_step(install, context)
 
         return run
 
@@ -290,7 +290,7 @@ class Supervisor:
             # If an earlier agent restarted the program, it ended with that agent.
             await self._start_in_turn()
             crashes = self._crashes
-            note = await call(verify, context)
+            note = await call_step(verify, context)
             self._check_crashes(crashes)
             return note
 
@@ -307,7 +307,7 @@ class Supervisor:
                 old, versions, variables, self._take_over, context.report_wait
             ):
                 return f"{self._starter.where(versions[0])} has taken over"
-        return await call(self._limited("restart", self._stop_and_start), context)
+        return await call_step(self._limited("restart", self._stop_and_start), context)
 
     async def _stop_and_start(self, _context: TurnContext) -> str:
         async with self._stopped():

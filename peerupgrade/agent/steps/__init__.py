@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 from peerupgrade.compat.names import step_method
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import (
     IsStepDone,
     RunStep,
@@ -129,7 +129,7 @@ def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
     """
 
     async def run(context: TurnContext) -> str:
-        notes = [await call(step, context) for step in steps]
+        notes = [await call_step(step, context) for step in steps]
         return "; ".join(filter(None, notes))
 
     return run

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
 from peerupgrade.agent.config.command_line import command_label
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 
@@ -51,6 +51,6 @@ class ActingCommand:
             version = acting()
             if version is not None and not self._has_run:
                 await self(version, None)
-            return await call(step, context)
+            return await call_step(step, context)
 
         return run

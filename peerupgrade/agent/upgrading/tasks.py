@@ -25,7 +25,7 @@ from peerupgrade.agent.upgrading.reboots import (
 )
 from peerupgrade.errors import ConfigError, TimeLimitError
 from peerupgrade.reading import bounded
-from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 RESTART = "restart"
@@ -50,19 +50,19 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
                 f"this node has no task {context.task!r}",
                 hint=f"give its command: task_commands.{context.task}",
             )
-        return None if drain is None else await call(drain, context)
+        return None if drain is None else await call_step(drain, context)
 
     async def run(context: TurnContext) -> str | None:
         if context.task in ("", RESTART):
             chosen = replace if context.task else restart
-            return None if chosen is None else await call(chosen, context)
+            return None if chosen is None else await call_step(chosen, context)
         begun.write_text(await current_start())
         return await _run_task(settings, context)
 
     async def is_done(context: TurnContext) -> bool | None:
         if context.task in ("", RESTART):
             chosen = is_replaced if context.task else is_restarted
-            return None if chosen is None else await call(chosen, context)
+            return None if chosen is None else await call_step(chosen, context)
         return True if begun.exists() and await has_rebooted(bounded.file_text(begun)) else None
 
     extended = {**steps, "drain": (check_and_drain, is_drained)}

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.visitor import Visitor
 
 _POLL_S = 0.5
+_SERVE_HINT = "A program with `async with node` is found only after `await node.serve()`."
 _SESSION_HINT = "If it runs in a login session, set XDG_RUNTIME_DIR as it is there"
 
 _NODE = Group("Node to ask")
@@ -216,7 +217,7 @@ def _match(running: list[Running], target: AskedNode) -> Running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
             hint="start your program or `peerupgrade node`, or give --server, PEERUPGRADE_SERVER,"
-            f" --store or PEERUPGRADE_STORE. {_SESSION_HINT}",
+            f" --store or PEERUPGRADE_STORE. {_SERVE_HINT} {_SESSION_HINT}",
         )
     matching = [
         node

@@ -58,6 +58,7 @@ class NodeConfig(Struct, frozen=True):
     bake_ms: int = 0  # the bake time that it asks for (R50)
     linger_ms: int = 0  # how long it holds its place for a successor when it leaves (R52)
     ephemeral: bool = False  # whether its program serves while it is not confirmed (R53)
+    is_worker: bool = False  # whether a server, which must not wait for the store, has started it
     observes: bool = False  # whether it must not cause a raise (R54)
     joins: bool = True  # False if it only follows the record, for an operator's command
 

@@ -61,7 +61,7 @@ _UNCONFIRMED = (
     "the store has not confirmed it since its start; its program runs, because it was a member with"
     " this release when it was last confirmed"
 )
-_FROM_PEER = "the store has not confirmed it since its start; a peer has told it the version"
+_FROM_PEER = "the store has not confirmed it since its start; it uses the last known version"
 
 
 class Following(Knowledge):

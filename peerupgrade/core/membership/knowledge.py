@@ -200,6 +200,17 @@ class Knowledge:
         return not starting or self.config.continues or may_serve or self._may_run_unconfirmed
 
     @property
+    def outlasts_wrong_settings(self) -> bool:
+        """True if the node keeps trying when the store rejects its password or another setting.
+
+        A server ends if one of its workers fails to start. So a worker keeps trying, unless its
+        disk shows that this is its first start.
+        """
+        may_be_successor = self.config.ephemeral or self.persisted_state.record is not None
+        is_told = self.peer_record is not None
+        return self.is_patient or is_told or (self.config.is_worker and may_be_successor)
+
+    @property
     def _confirmed_release(self) -> Version | None:
         """Return the release with which the store last accepted this node, for saving to disk.
 

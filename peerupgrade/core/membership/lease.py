@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from peerupgrade.core.messages.effects import Effect, Timer
 from peerupgrade.core.messages.timers import Timers
 
-_RETURN_S = 3.0  # enough for a new connection, an admission and the callbacks
+RETURN_S = 3.0  # enough for a new connection, an admission and the callbacks
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ class Lease:
 
         During that time, the program's operations wait for the node instead of failing.
         """
-        self.returns_until_s = now + _RETURN_S
+        self.returns_until_s = now + RETURN_S
 
     def has_lapsed(self, now: float) -> bool:
         """True once the node's membership has run out, so that it must stop serving.

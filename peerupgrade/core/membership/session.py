@@ -54,6 +54,7 @@ from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
 from peerupgrade.core.model.rules import Rule, rule_text
+from peerupgrade.core.model.schemes import are_compatible
 from peerupgrade.core.model.versions import Version, same_text
 from peerupgrade.core.refusals import VERSION_RULES, replaced_message, version_message
 
@@ -142,11 +143,14 @@ class Membership(Following):
         `record` is that node's cluster record. The program may then run at the acting version in
         that record before the store has admitted this node.
         """
+        return self._prepare_unconfirmed() if self._keep_peer_record(record) else []
+
+    def _keep_peer_record(self, record: ClusterRecord) -> bool:
         known = self.peer_record
         if record.acting is None or (known is not None and not is_same_and_newer(record, known)):
-            return []
+            return False
         self.peer_record = record
-        return self._prepare_unconfirmed()
+        return True
 
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
         """Suspend this node if a broadcast says that it was excluded from the cluster.
@@ -342,6 +346,8 @@ class Membership(Following):
                 self.view, self._stale, self.is_hearsay = reply.view, False, False
             case _:
                 pass
+        if self.config.is_worker and self.view is not None and not self.view.verified:
+            self._take_readable_record()  # mutant: R53 unverified
 
     def _suspend_if_left_behind(self) -> list[Effect]:
         """Suspend the node if the cluster has finished an upgrade to a newer version without it.
@@ -371,7 +377,18 @@ class Membership(Following):
         low, high = _RETRY_S
         wait_s = min(high, low * 2 ** min(self._retries, 10)) * self.rng.uniform(0.5, 1.0)
         retry = self.timers.set(Timer.RETRY_STORE, now + wait_s)
+        self._take_readable_record()  # mutant: R53 full
         return [retry, *self._prepare_unconfirmed()]
+
+    def _take_readable_record(self) -> None:
+        """Use the record of a store that can be read but admits nobody, as if a peer had sent it.
+
+        That is so while the store is full, or is checked after a restart (R53).
+        """
+        record = self.view.record if self.view is not None else None
+        is_starting = self.config.ephemeral and self.state is NodeState.STARTING
+        if is_starting and record is not None and are_compatible(self.config.scheme, record.scheme):
+            self._keep_peer_record(record)
 
     def _last_request_replied(self, now: float, request: Request) -> list[Effect]:
         away = isinstance(request, Report) and request.membership is MembershipState.AWAY

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import SystemRandom
 from typing import Any
 
+from peerupgrade.adapters.threads import running_loop
 from peerupgrade.core.explain.rollout_timeline import StepTimes
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, MemberMessage
 from peerupgrade.core.messages.effects import (
@@ -53,15 +53,20 @@ from peerupgrade.core.messages.requests import ReadRecord, ReadSnapshot, Request
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import NodeCore
-from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.ports import Bus, Clock, Disk, LockServer, Store, Transport
 from peerupgrade.runtime.driving.cleaning import without_secrets
 from peerupgrade.runtime.driving.disk_writer import DiskWriter, Writer
 from peerupgrade.runtime.driving.raise_log import RaiseLog
 from peerupgrade.runtime.program.application import Application, ApplicationRunner
+from peerupgrade.runtime.program.guards import Guards
+from peerupgrade.runtime.program.tasks import Kept, Tasks
 from peerupgrade.telemetry.tracing import span
 
 log = logging.getLogger("peerupgrade")
+
+_CANCELLED = Failed("it was cancelled")
+_UNANSWERED = LockReply(granted=False, answered=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,23 +112,24 @@ class Driver:
         core: NodeCore,
         ports: Ports,
         application: Application,
+        guards: Guards,
         on_input: Callable[[Sequence[Emit]], None],
     ) -> None:
         self._core = core
         self._ports = ports
-        self._runner = ApplicationRunner(application, ports.store, self.feed, self.spawn)
+        self.tasks = Tasks(self._fail_between_inputs)
+        self.runner = ApplicationRunner(application, ports.store, self.feed, self.tasks, guards)
         self._raises = RaiseLog(ports.store, self.spawn)
         self._steps = StepTimes()
         self._measured = application.measured
         self._on_input = on_input
-        self._tasks: set[asyncio.Task[None]] = set()
         self._timers: dict[Timer, asyncio.TimerHandle] = {}
-        self._members_subscription: asyncio.Task[None] | None = None
+        self._members_subscription: Kept | None = None
         self._member_messages: list[MemberMessage] = []  # received in this loop iteration
         self._last_save: asyncio.Future[None] | None = None
         self._emitted: list[Emit] = []
         self._performers = self._make_performers()
-        self._loop, self._thread = asyncio.get_running_loop(), threading.get_ident()
+        self._loop = asyncio.get_running_loop()
         self.stopped = asyncio.Event()
         self.failure: BaseException | None = None
         self.store_refusal: Failed | None = None
@@ -144,12 +150,10 @@ class Driver:
         self.stopped.set()
         for timer in self._timers.values():
             timer.cancel()
-        while self._tasks:
-            for task in self._tasks:
-                task.cancel()
-            await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.tasks.close()
         if self._last_save is not None:
             await self._last_save  # the file must not be closed during a write
+        self._ports.writer.close()
 
     def feed(self, event: Input) -> None:
         """Give the node's decision logic one input, and perform the actions that it asks for.
@@ -158,13 +162,13 @@ class Driver:
         """
         if self.stopped.is_set():
             return
-        if threading.get_ident() != self._thread:
+        if running_loop() is not self._loop:
             self._loop.call_soon_threadsafe(self.feed, event)
             return
         event = without_secrets(event)
         try:
             for effect in self._core.handle(self._ports.clock.now_s(), event):
-                self._performers.get(type(effect), self._runner.perform)(effect)
+                self._performers.get(type(effect), self.runner.perform)(effect)
         except Exception as error:  # noqa: BLE001 - the caller is a timer or a socket, which would ignore it
             self._fail(error)
         emitted = tuple(self._emitted)
@@ -183,21 +187,17 @@ class Driver:
                 "The node stops because of an internal error. Please report this bug.",
                 exc_info=error,
             )
+        elif self._core.membership.switch.last is not None:  # no start waits to raise the error
+            log.error("The node has failed, and admits no more work: %s", error)
         self.stopped.set()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that is cancelled when the node ends. An error in it stops the node."""
-        task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._task_ended)
-        return task
+        return self.tasks.spawn(work)
 
-    def _task_ended(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        error = None if task.cancelled() else task.exception()
-        if error is not None:
-            self._fail(error)
-            self._on_input([])
+    def _fail_between_inputs(self, error: BaseException) -> None:
+        self._fail(error)
+        self._on_input([])
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -207,8 +207,8 @@ class Driver:
         Actions that run the application's code are not included.
         """
         return {
-            CallStore: lambda effect: self.spawn(self._call_store(effect)),
-            CallLock: lambda effect: self.spawn(self._call_lock(effect)),
+            CallStore: self._begin_store_call,
+            CallLock: self._begin_lock_call,
             SetTimer: self._set_timer,
             Persist: self._persist,
             WatchMembers: self._watch_members,
@@ -223,18 +223,26 @@ class Driver:
         assert self._ports.transport is not None, "only a node with a transport gossips"
         self._ports.transport.send(effect.to, effect.packet)
 
+    def _begin_store_call(self, call: CallStore) -> None:
+        lost = StoreReplied(call.requester, call.call, _CANCELLED, self._ports.clock.now_s())
+        self.tasks.spawn(self._call_store(call), partial(self.feed, lost))
+
+    def _begin_lock_call(self, call: CallLock) -> None:
+        lost = LockReplied(call.server, call.round, _UNANSWERED)
+        self.tasks.spawn(self._call_lock(call), partial(self.feed, lost))
+
     async def _call_store(self, call: CallStore) -> None:
         asked_s, kind = self._ports.clock.now_s(), type(call.request).__name__
         try:
             with span(f"store {kind}"):
                 reply = await self._ports.store.call(self._steps.add_to(call.request))
         except PeerUpgradeError as error:
-            if not self._core.membership.is_patient:
+            if not self._core.membership.outlasts_wrong_settings:
                 raise  # the settings have never worked: fail instead of retrying forever
             reply = Failed.from_error(error)
-        except asyncio.CancelledError:  # if the event loop ends, the node still has to leave
-            self.feed(StoreReplied(call.requester, call.call, Failed("it was cancelled"), asked_s))
-            raise
+            if isinstance(error, ConfigError) and self.store_refusal is None:
+                log.error("The node cannot use its store: %s", error)  # noqa: TRY400 - it says all
+                self.store_refusal = reply
         self._measured.store[kind].add(self._ports.clock.now_s() - asked_s)
         self._note_refusal(call.request, reply)
         self.feed(StoreReplied(call.requester, call.call, reply, asked_s))
@@ -258,7 +266,7 @@ class Driver:
             reply = await self._ports.locks[call.server].call(call.request)
         except PeerUpgradeError as error:
             log.warning("Lock server %d cannot vote for a master: %s", call.server, error)
-            reply = LockReply(granted=False, answered=False)
+            reply = _UNANSWERED
         self._measured.lock[str(call.server)].add(self._ports.clock.now_s() - asked_s)
         self.feed(LockReplied(call.server, call.round, reply))
 
@@ -293,8 +301,7 @@ class Driver:
             case OSError():
                 self.feed(PersistFailed(error.strerror or str(error)))
             case _:
-                self._fail(error)
-                self._on_input([])
+                self._fail_between_inputs(error)
 
     def _watch_members(self, effect: WatchMembers) -> None:
         if self._members_subscription is not None:
@@ -303,7 +310,7 @@ class Driver:
         if effect.on:
             self._members_subscription = self._subscribe(members=True)
 
-    def _subscribe(self, *, members: bool) -> asyncio.Task[None]:
+    def _subscribe(self, *, members: bool) -> Kept:
         def receive(message: Broadcast) -> None:
             now_s = self._ports.clock.now_s()
             self._raises.receive(now_s, message)
@@ -314,7 +321,7 @@ class Driver:
                 self._feed_member_messages()
             self.feed(BroadcastReceived(message, members))
 
-        return self.spawn(self._ports.bus.listen(receive, members=members))
+        return self.tasks.keep(partial(self._ports.bus.listen, receive, members=members))
 
     def _collect(self, now_s: float, message: MemberMessage) -> None:
         """Queue a member's message, to handle all messages of one loop iteration as a single input.

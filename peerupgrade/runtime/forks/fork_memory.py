@@ -1,54 +1,38 @@
-"""Passes the cluster's state from the worker processes of a server to their replacements.
+"""Passes the cluster record from the worker processes of a server to their replacements.
 
 A server such as gunicorn replaces workers at any time, also while the store is down. An ephemeral
-node (one in a short-lived container) has no file from which the new worker could learn the acting
-version. But all processes that are forked after the node was made share this piece of memory.
-
-There is no lock, because a worker can be killed while it holds one. A checksum reveals a torn write
-instead, and the reader then starts without a state, as it would in a new container.
+node has no disk from which the new worker could learn the acting version. But all processes that
+are forked after the node was made share this memory. If the record in it is torn, the worker starts
+without one, as it would in a new container.
 """
 
 from __future__ import annotations
 
-import mmap
-import os
-import struct
-import zlib
-
+from peerupgrade.core.membership.serving import is_held_out
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.runtime.forks.shared_file import SharedFile
 from peerupgrade.wire import persisted_from_bytes, persisted_to_bytes
-
-_HEAD = struct.Struct("II")  # length and checksum
-_SIZE = 2**20  # only pages that are written take up memory
 
 
 class ForkMemory:
-    """Shared memory in which forked worker processes find the last known state of the cluster."""
+    """The last cluster record at which any process of one server has operated."""
 
     def __init__(self) -> None:
-        self._process = os.getpid()
-        self._shared = mmap.mmap(-1, _SIZE)
+        self._file = SharedFile()
         self._written: ClusterRecord | None = None
 
-    def keep(self, record: ClusterRecord | None) -> None:
-        """Store the cluster's state for later worker processes, or erase it by passing None."""
-        if record is self._written:
+    def update(self, membership: Membership) -> None:
+        """Keep the record of a node that operates, or erase it if the release is refused."""
+        if membership.operating is None and not is_held_out(membership):
             return
-        self._written = record
-        body = persisted_to_bytes(PersistedState(record=record))
-        if _HEAD.size + len(body) > _SIZE:
-            body = b""
-        self._shared[: _HEAD.size + len(body)] = _HEAD.pack(len(body), zlib.crc32(body)) + body
+        record = None if membership.operating is None else membership.record
+        if record is not self._written:
+            self._written = record
+            self._file.write(0, persisted_to_bytes(PersistedState(record=record)))
 
     def recall(self) -> ClusterRecord | None:
-        """Return the cluster's state as an earlier worker process has stored it, or None.
-
-        The process that created the memory always gets None. That process may restart its node much
-        later, when the stored state is outdated.
-        """
-        length, checksum = _HEAD.unpack_from(self._shared)
-        body = self._shared[_HEAD.size : _HEAD.size + length]
-        if os.getpid() == self._process or not body or zlib.crc32(body) != checksum:
-            return None
-        return persisted_from_bytes(body).record
+        """Return the record that was kept last, or None."""
+        entry = self._file.read(0) if self._file.is_open else None
+        return persisted_from_bytes(entry).record if entry else None

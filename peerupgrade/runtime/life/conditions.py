@@ -7,23 +7,27 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
+from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.serving import is_held_out, is_returning, serving_behaviour
 from peerupgrade.core.messages.effects import Timer
 from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.replies import Refused, SnapshotRead
 from peerupgrade.core.messages.requests import Origin, ReadSnapshot
+from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
+from peerupgrade.core.raising.blockers import raise_holds
 from peerupgrade.core.refusals import (
     may_be_foreign,
     other_store_error,
     refusal_error,
     version_message,
 )
-from peerupgrade.errors import RefusedError, UnavailableError
+from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.driving.driver import Driver, Ports
 from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
 from peerupgrade.runtime.life.failed_start import (
@@ -34,6 +38,7 @@ from peerupgrade.runtime.life.failed_start import (
     stuck_verification,
 )
 from peerupgrade.runtime.life.wait_notice import PATIENCE_S, WaitNotice
+from peerupgrade.runtime.program.standing import standing_of
 from peerupgrade.settings import Settings
 
 _log = logging.getLogger("peerupgrade")
@@ -41,6 +46,7 @@ _log = logging.getLogger("peerupgrade")
 _PEERS_S = 1.0  # how long to wait for other nodes to tell the acting version by gossip
 # How long a write waits for the node to switch versions, and for the store to be verified.
 _SWITCH_S, _VERIFY_S = 1.0, 10.0
+_RAISE_S = 2.0
 
 
 class NodeConditions:
@@ -87,12 +93,32 @@ class NodeConditions:
                 await self._wait_confirmed(timeout_s, patient=patient)
         except RefusedError as error:
             is_late = error.rule == Rule.INSTALLED_BELOW_ACTING
-            has_platform = config.ephemeral or config.bake_ms
-            snapshot = await self._snapshot() if is_late and has_platform else None
+            needs_remedy = config.has_own_program or config.ephemeral or config.bake_ms
+            snapshot = await self._snapshot() if is_late and needs_remedy else None
             told = late_rollback(error, snapshot, config, self._cluster) if snapshot else error
             if hint := start_over_hint(error.rule, self._settings):
                 told = RefusedError(told.message, rule=told.rule, hint=f"{told.hint}; or, {hint}")
             raise told from None
+
+    async def wait_lone_raise(self) -> None:
+        """Wait briefly for a raise that needs only this node, so that a short program sees it."""
+        membership = self._core.membership
+        config, operating = membership.config, membership.operating
+        if operating is None or operating >= config.installed or config.observes:
+            return
+        try:
+            snapshot = await self._snapshot()
+        except PeerUpgradeError:
+            return
+        if snapshot is None or not _can_raise_alone(snapshot, config, operating):
+            return
+
+        def is_over() -> bool:
+            is_hindered = membership.failure or membership.store_failure
+            return membership.operating in (None, config.installed) or bool(is_hindered)
+
+        # The lock of a master that was killed has to expire first.
+        await finishes_within(self._until(is_over), self._settings.lock_ttl_s + _RAISE_S)
 
     async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
         """Wait for the admission of an ephemeral node (one in a short-lived container).
@@ -216,18 +242,6 @@ class NodeConditions:
         reply = await self._ports.store.call(ReadSnapshot())
         return reply.snapshot if isinstance(reply, SnapshotRead) else None
 
-    @property
-    def may_be_returning(self) -> bool:
-        """True if the node's lease has just expired and the store may admit the node again.
-
-        A caller should then wait briefly for that admission, with `wait_returned`, before it gives
-        up. A lease is a membership that expires unless the node renews it. Any thread can read this
-        property.
-        """
-        membership, now_s = self._core.membership, self._ports.clock.now_s()
-        is_unnoticed = membership.registered and membership.lease.has_lapsed(now_s)
-        return is_unnoticed or is_returning(membership, now_s)
-
     async def wait_returned(self) -> None:
         """Wait briefly for the store to readmit a node whose membership lease has expired."""
         membership, now_s = self._core.membership, self._ports.clock.now_s
@@ -250,7 +264,7 @@ class NodeConditions:
         has been sent yet.
         """
         membership = self._core.membership
-        if self.may_be_returning:
+        if standing_of(membership).may_be_returning(self._ports.clock.now_s()):
             await self.wait_returned()
         is_ephemeral = membership.config.ephemeral
 
@@ -331,3 +345,12 @@ class NodeConditions:
         if self._driver.stopped.is_set() and not self.is_stopping:
             return UnavailableError(f"node {config.id!r} has stopped")
         return None
+
+
+def _can_raise_alone(snapshot: Snapshot, config: NodeConfig, operating: Version) -> bool:
+    """Return True if a node is the only member, and no bake time, hold or hook delays its raise."""
+    record = snapshot.record
+    if record is None or set(snapshot.members) != {config.id} or config.bake_ms:
+        return False
+    has_hooks = any(version > operating for version in config.steps.get(HookPhase.BEFORE, ()))
+    return not (has_hooks or record.rollout or any(raise_holds(record, snapshot.now_ms)))

@@ -1,61 +1,59 @@
 """Keeps the acting version from rising while an application is still starting up (R33).
 
-A release that fails in its own startup must not raise the acting version, or the previous release
-could not return. But an application may wait for the new version in its startup, and would then
-wait for itself. So the startup counts as finished once the application waits for a version, or
-keeps asking a closed gate. An application may also wait for its `on_acting` callback to announce
-the new version. That cannot be detected, so with such a callback the startup ends after a time
-limit.
+A release that fails in its own startup must not raise the acting version. But an application may
+wait for the new version in its startup, and would then wait for itself. The node knows of such a
+wait only if it is one of its own methods. For any other, there is a time limit.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import logging
+from collections.abc import Callable
 
+from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.inputs import Input, ProgramChanged, ProgramState
+from peerupgrade.runtime.driving.waiters import Waiters
 
-_POLLS, _POLLING_S = 5, 5.0  # so many questions over so long a time are a loop
-_CALLBACK_WAIT_S = 20.0
+_log = logging.getLogger("peerupgrade")
+
+_LIMIT_S = 20.0
 
 
 class Startup:
-    """Tracks one startup of an application, during which the acting version must not rise.
+    """One startup of an application. `feed` gives an input to its node.
 
-    `feed` gives an input to the node, and `now_s` reads its clock.
+    Attributes:
+        is_over: Whether the startup no longer holds the acting version back.
+        has_succeeded: Whether the application has reported its success.
     """
 
-    def __init__(self, feed: Callable[[Input], None], now_s: Callable[[], float]) -> None:
-        self._feed, self._now_s = feed, now_s
-        self._polls, self._first_poll_s = 0, 0.0
-        self.is_over = False
+    def __init__(self, feed: Callable[[Input], None]) -> None:
+        self._feed = feed
+        self.is_over = self.has_succeeded = False
 
     def end(self) -> None:
-        """Report that the application has started, so that the acting version may rise."""
+        """Let the acting version rise."""
         if not self.is_over:
             self.is_over = True
             self._feed(ProgramChanged(ProgramState.STARTED))
 
-    def note_poll(self) -> None:
-        """Count a call of `is_active` that returned False; after many, end the startup.
+    async def limit(self, membership: Membership, waiters: Waiters) -> None:
+        """End the startup if it lasts long while the cluster has not caught up with the release."""
 
-        An application that keeps asking is waiting for a new acting version. The version does not
-        rise during the application's startup, so the wait would never end.
-        """
-        self._polls += 1
-        if self._polls == 1:
-            self._first_poll_s = self._now_s()
-        if self._polls >= _POLLS and self._now_s() >= self._first_poll_s + _POLLING_S:
+        def could_be_waiting() -> bool:
+            record = membership.record
+            if membership.operating is None or record is None or record.data is None:
+                return False
+            return record.data < membership.config.installed
+
+        await waiters.until(lambda: self.is_over or could_be_waiting())
+        await asyncio.sleep(_LIMIT_S)
+        if not self.is_over:
+            _log.warning(
+                "%s: The application has been starting for %.0f s. It may be waiting for version"
+                " %s, so its startup no longer holds that version back. If it does wait, call"
+                " node.startup_done() first.",
+                *(membership.config.id, _LIMIT_S, membership.config.installed),
+            )
             self.end()
-
-    async def limit(self, operates: Callable[[], Awaitable[None]]) -> None:
-        """Wait until the node is admitted, then limit how long the application's startup may last.
-
-        `operates` waits for the admission. A fixed time later, the startup counts as finished. The
-        acting version does not rise during the startup. An application that waits in its startup
-        for its `on_acting` callback to announce the new version cannot be detected, and would wait
-        for ever without this limit.
-        """
-        await operates()
-        await asyncio.sleep(_CALLBACK_WAIT_S)
-        self.end()

@@ -87,9 +87,9 @@ def _load(name: str) -> None:
 
 def _is_replaced() -> bool:
     """Return True if the package's files now belong to another release than the running one."""
-    path = Path(peerupgrade.__file__ or "")
-    try:
-        source = path.read_bytes() if path.suffix == ".py" else None
-    except OSError:  # a bundled program has no source files; the import shows whether it works
-        return False
-    return source is not None and f'"{peerupgrade.__version__}"'.encode() not in source
+    from importlib.metadata import distributions  # slow to import, and rarely needed
+
+    # A bundled or vendored package has no metadata beside it; the import shows whether it works.
+    beside = [str(Path(peerupgrade.__file__ or "").parent.parent)]
+    installed = {found.version for found in distributions(name="peerupgrade", path=beside)}
+    return bool(installed) and peerupgrade.__version__ not in installed

@@ -71,6 +71,7 @@ from peerupgrade.runtime.operators.receivers import (
 )
 from peerupgrade.runtime.operators.store_copy import StoreCopy
 from peerupgrade.runtime.program.application import Application
+from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.version_reader import VersionReader
 from peerupgrade.telemetry.measurements import Measurements
 from peerupgrade.wording.secrecy import masked
@@ -106,6 +107,7 @@ class Operations:
     ports: Ports
     links: Sequence[RedisLink]
     application: Application
+    guards: Guards
     waiters: Waiters
     event_log: Events
     receivers: Sequence[Notifying] = ()
@@ -145,7 +147,7 @@ class Operations:
 
     def measurements(self) -> tuple[Measurements, int]:
         """Return the node's metrics, and how many requests or jobs are running in `Node.guard`."""
-        return self.application.measured, self.application.guards.count
+        return self.application.measured, self.guards.count
 
     async def report(self) -> ClusterReport:
         """Read the cluster's state from the store, and work out what blocks an upgrade.
@@ -555,7 +557,7 @@ class Operations:
             )
         self.driver.feed(SetAway(away))
         if away:
-            await self.application.guards.drained(None)
+            await self.guards.drained(None)
 
     # --- rehearsal --------------------------------------------------------------------------------
 

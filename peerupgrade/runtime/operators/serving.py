@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from peerupgrade.adapters.addresses import addresses_of, is_local, to_text
 from peerupgrade.adapters.advertising import source_towards_store
+from peerupgrade.adapters.threads import in_thread
 from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.discovery import is_published, publish, withdraw
 from peerupgrade.api.listener import Listener, open_listener
@@ -150,7 +151,7 @@ async def _start_on_demand(
 ) -> None:
     await listener.wait_for_client()
     try:
-        await asyncio.to_thread(server_class)  # the application's requests go on meanwhile
+        await in_thread(server_class)  # the application's requests go on meanwhile
         await start_server()
     except Exception as error:
         trace = None if isinstance(error, UnavailableError) else error

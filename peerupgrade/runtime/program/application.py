@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias, assert_never
+from functools import partial
+from typing import TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
 from peerupgrade.core.messages.effects import (
@@ -47,7 +48,9 @@ from peerupgrade.ports import Store
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
 from peerupgrade.runtime.program.hook_callbacks import Hooks
+from peerupgrade.runtime.program.hook_thread import HookThread
 from peerupgrade.runtime.program.switches import SwitchCallbacks
+from peerupgrade.runtime.program.tasks import Kept, Tasks
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks
 from peerupgrade.telemetry.measurements import Measurements
@@ -81,7 +84,6 @@ class Application:
         upgrade_checks: The measurements by which an upgrade of this node is judged.
         collections: The collections of shared data, by name.
         latency: The latency of the application's own requests for shared data.
-        guards: The running requests and jobs, each of which keeps one version.
         measured: The node's metrics.
         look_up: Returns an error for each of the agent's commands that could not run in an upgrade
             to the given version.
@@ -101,11 +103,15 @@ class Application:
         self.upgrade_checks = UpgradeChecks()
         self.collections: dict[str, Collection] = {}
         self.latency = LatencyMeter()
-        self.guards = Guards()
         self.measured = Measurements()
         self.look_up: LookUp = lambda _version: ()
         self.lowest_supported_by: Callable[[str], Awaitable[str]] | None = None
         self.output: ReadOutput = lambda _newer_than, _count: ()
+
+    @property
+    def has_process_callbacks(self) -> bool:
+        """True if there are callbacks that concern the process in which they run."""
+        return self.switches.has_callbacks or self.health_checks.probing is not None
 
     @property
     def formats(self) -> Mapping[str, Formats]:
@@ -120,8 +126,8 @@ _CHANGE_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
 class ApplicationRunner:
     """Runs the application's callbacks on behalf of the node's decision logic.
 
-    `feed` passes each callback's result back to that logic, and `spawn` starts a task that ends
-    with the node. The progress of hooks (functions that run once per upgrade) is saved in `store`.
+    `feed` passes each callback's result back to that logic. The progress of hooks is saved in
+    `store`.
     """
 
     def __init__(
@@ -129,15 +135,18 @@ class ApplicationRunner:
         application: Application,
         store: Store,
         feed: Callable[[Input], None],
-        spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
+        tasks: Tasks,
+        guards: Guards,
     ) -> None:
         self._application = application
         self._store = store
         self._feed = feed
-        self._spawn = spawn
+        self._tasks = tasks
+        self._guards = guards
+        self._hook_thread = HookThread()
         self._switching = asyncio.Lock()
         self._running_hooks = asyncio.Lock()
-        self._hooks: asyncio.Task[None] | None = None
+        self._hooks: Kept | None = None
         self._hooks_failed: HooksFailed | None = None
         self._turn_step: asyncio.Task[tuple[StepOutcome, str]] | None = None
         self._stop_note = ""
@@ -146,26 +155,31 @@ class ApplicationRunner:
         """Start or cancel application code, as the node's decision logic has asked; do not wait."""
         match effect:
             case Switch():
-                self._spawn(self._switch(effect))
+                self._tasks.keep(partial(self._switch, effect))
             case Drain(behaviour, attempt):
                 self._begin_drain(behaviour, attempt)
             case RunHooks():
-                self._hooks = self._spawn(self._run_hooks(effect))
+                self._hooks = self._tasks.keep(partial(self._run_hooks, effect))
             case StopHooks():
                 if self._hooks is not None:
                     self._hooks.cancel()
             case RunTurnStep(order):
-                self._spawn(self._run_turn_step(order))
+                self._tasks.spawn(self._run_turn_step(order))
             case StopTurnStep(note):
                 if self._turn_step is not None:
                     self._stop_note = note
                     self._turn_step.cancel()
             case RunProbes() | MeasureChecks():
-                self._spawn(self._monitor(effect))
+                self._tasks.keep(partial(self._monitor, effect))
             case ConvertDocuments():
                 asyncio.get_running_loop().call_soon(self._convert, effect)
             case _:
                 assert_never(effect)
+
+    async def finish_hook_thread(self) -> None:
+        """Wait for a hook that runs in a thread, or the next master would run it a second time."""
+        if self._hooks is not None and self._hook_thread.is_busy:  # mutant: hook at stop
+            await asyncio.wait([self._hooks.task])
 
     async def _switch(self, effect: Switch) -> None:
         async with self._switching:  # callbacks for two versions never run at the same time
@@ -181,16 +195,13 @@ class ApplicationRunner:
                 self._feed(Switched(effect.attempt))
 
     def _begin_drain(self, behaviour: Behaviour, attempt: int) -> None:
-        guards = self._application.guards
-        # Other threads must not begin further operations with the old behaviour after this check.
-        guards.steady = None
-        if guards.are_drained(behaviour):
+        if self._guards.are_drained(behaviour):
             asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
         else:
-            self._spawn(self._drain(behaviour, attempt))
+            self._tasks.keep(partial(self._drain, behaviour, attempt))
 
     async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
-        guards, patience_s = self._application.guards, _PATIENCE_S
+        guards, patience_s = self._guards, _PATIENCE_S
         while not guards.are_drained(behaviour):
             with suppress(TimeoutError):
                 async with asyncio.timeout(patience_s):
@@ -208,7 +219,7 @@ class ApplicationRunner:
         async with self._running_hooks:  # a hook never runs twice at the same time on one node
             try:
                 with span(f"steps {job.phase}", version=str(job.upto), epoch=epoch):
-                    await self._application.hooks.run(effect, self._store)
+                    await self._application.hooks.run(effect, self._store, self._hook_thread)
             except Exception as error:  # noqa: BLE001 - hooks may raise anything
                 failed = HooksFailed(job, epoch, _one_line(error))
                 if failed != self._hooks_failed:  # the master tries again every second
@@ -251,7 +262,7 @@ class ApplicationRunner:
     async def _turn_step_outcome(self, order: TurnStepOrder) -> tuple[StepOutcome, str]:
         began_s = time.perf_counter()
         if order.progress.step in _CHANGE_VERSION:
-            await self._application.guards.drained(None)
+            await self._guards.drained(None)
         work = order.progress
         trace = f"{self._application.cluster} {work.turn} {work.before} {work.version}"
         try:

@@ -9,15 +9,19 @@ which is slower but gives the same results.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
+from math import inf
 
-from peerupgrade.core.model.versions import Behaviour, Version
-from peerupgrade.runtime.process_id import KNOWN_PROCESS_ID
+from peerupgrade.adapters.clock import BoottimeClock
+from peerupgrade.adapters.threads import running_loop
+from peerupgrade.core.model.schemes import Scheme
+from peerupgrade.core.model.versions import Behaviour
+from peerupgrade.runtime.program.standing import Standing
 
+_POLL_S = 0.05
 _ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
 
 
@@ -28,12 +32,12 @@ class Gates(dict[str, bool]):
     computed on first use.
     """
 
-    def __init__(self, behaviour: Behaviour, parse: Callable[[str], Version]) -> None:
+    def __init__(self, behaviour: Behaviour, scheme: Scheme) -> None:
         self.behaviour = behaviour
-        self._parse = parse
+        self.scheme = scheme
 
     def __missing__(self, version: str) -> bool:
-        is_active = self.behaviour.version >= self._parse(version)
+        is_active = self.behaviour.version >= self.scheme.parse(version)
         if len(self) < _ANSWERS_MAX:
             self[version] = is_active
         return is_active
@@ -44,14 +48,12 @@ class Steady:
     """The state of a node that serves normally, cached so that requests can check it cheaply.
 
     Attributes:
-        process: The process in which the node runs. A forked process must not trust this state.
         until_s: When the node's membership expires unless it is renewed, on the node's clock. No
             request or job may begin afterwards.
         gates: The cached answers of `is_active`.
     """
 
     gates: Gates
-    process: int
     until_s: float
 
 
@@ -66,6 +68,7 @@ class Operation:
         gates: The cached answers of `is_active`; None if the node was not serving normally when the
             operation began.
         outer: The operation inside which this one began, or None.
+        release: In a forked process, tells the parent that the operation has ended.
     """
 
     guards: Guards | None
@@ -74,18 +77,10 @@ class Operation:
     name: str
     began_s: float
     outer: Operation | None
+    release: Callable[[], None] | None = None
 
 
 _current: ContextVar[Operation | None] = ContextVar("peerupgrade_operation", default=None)
-current_operation = _current.get
-
-
-def running_loop() -> asyncio.AbstractEventLoop | None:
-    """Return the event loop of this thread; None in synchronous code."""
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
 
 
 class Guards:
@@ -94,26 +89,54 @@ class Guards:
     A node tells the cluster that it has switched to a new version only after they have ended (rules
     R15 and R37).
 
-    Args:
-        loop: The node's event loop. Operations can also run in other threads.
-
     Attributes:
         steady: A cached summary of the node's state while it serves normally; otherwise None.
         now_s: Reads the node's clock.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+    def __init__(self) -> None:
         self.steady: Steady | None = None
-        self.now_s: Callable[[], float] = time.monotonic
+        self.now_s: Callable[[], float] = BoottimeClock.now_s
         self._operations: dict[Operation, None] = {}  # oldest first
-        self._loop = loop
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._are_children_drained: Callable[[Behaviour | None], bool] = lambda _keep: True
         self._changed = asyncio.Event()
         self._waiters = 0
+
+    def attach(
+        self, now_s: Callable[[], float], are_children_drained: Callable[[Behaviour | None], bool]
+    ) -> None:
+        """Connect the guards to a node that starts in the running event loop.
+
+        `are_children_drained` first makes the node's behaviour known to all threads and forked
+        processes, and then answers `are_drained` for those processes.
+        """
+        self.now_s, self._are_children_drained = now_s, are_children_drained
+        self._loop = asyncio.get_running_loop()
+
+    def follow(self, standing: Standing, scheme: Scheme) -> None:
+        """Update the caches for the node's present standing."""
+        behaviour, steady = standing.serving, self.steady
+        # Unless both are the same, the answers would change when the lease ends.
+        is_lasting = behaviour == standing.last and standing.returns_until_s == -inf
+        if behaviour is None or not is_lasting or not standing.is_running:
+            self.steady = None
+        elif steady and steady.gates.behaviour == behaviour and steady.gates.scheme is scheme:
+            steady.until_s = standing.lease_until_s
+        else:
+            self.steady = Steady(Gates(behaviour, scheme), standing.lease_until_s)
+
+    def gates(self) -> Gates | None:
+        """Return the cached answers that apply to the caller, or None if there are none."""
+        operation, steady = _current.get(), self.steady
+        if operation is not None and operation.guards is self:
+            return operation.gates
+        return steady.gates if steady else None
 
     @property
     def current(self) -> Behaviour | None:
         """The version that the caller's request or job keeps; None outside of `Node.guard`."""
-        operation = current_operation()
+        operation = _current.get()
         return operation.behaviour if operation is not None and operation.guards is self else None
 
     @property
@@ -128,29 +151,31 @@ class Guards:
         None if the node is not serving normally, or if the caller is already inside such a request
         or job. With None, the caller must use the node's slower, general method.
         """
-        steady, outer, now_s = self.steady, current_operation(), self.now_s()
-        if steady is None or now_s >= steady.until_s or steady.process != KNOWN_PROCESS_ID[0]:
+        steady, outer, now_s = self.steady, _current.get(), self.now_s()
+        if steady is None or now_s >= steady.until_s:
             return None
         if outer is not None and outer.guards is self:
             return None  # it must continue the behaviour of the outer operation
         operation = Operation(self, steady.gates.behaviour, steady.gates, name, now_s, outer)
         self._operations[operation] = None
-        # The node's thread withdraws `steady` before it looks for old operations. So either that
-        # thread has seen this operation, or this thread sees the withdrawal.
-        if self.steady is not steady:
+        # The node's thread replaces `steady` before it looks for old operations. So either that
+        # thread has seen this operation, or this thread sees the replacement.
+        if self.steady is not steady:  # mutant: steady race
             self.end(operation)
             return None
         _current.set(operation)
         return operation
 
-    def begin(self, behaviour: Behaviour, name: str) -> Operation:
+    def begin(
+        self, behaviour: Behaviour, name: str, release: Callable[[], None] | None = None
+    ) -> Operation:
         """Begin tracking a request or job that keeps the version in `behaviour` until it ends.
 
         `name` is what operators see if it delays an upgrade. Pass the result to `end` afterwards.
         """
         steady = self.steady
         gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
-        operation = Operation(self, behaviour, gates, name, self.now_s(), current_operation())
+        operation = Operation(self, behaviour, gates, name, self.now_s(), _current.get(), release)
         self._operations[operation] = None
         _current.set(operation)
         return operation
@@ -159,6 +184,8 @@ class Guards:
         """Stop tracking a request or job, and wake the tasks that wait for it to end."""
         operation.guards = None
         del self._operations[operation]
+        if operation.release is not None:
+            operation.release()
         # An operation that has ended may stay the current one, because it then counts as none.
         if operation.outer is not None and operation.outer.guards is not None:
             _current.set(operation.outer)  # `reset` would fail if another task ends the operation
@@ -176,7 +203,10 @@ class Guards:
 
         If `keep` is None, return True only if none is running.
         """
-        return all(operation.behaviour == keep for operation in tuple(self._operations))
+        return self._are_children_drained(keep) and self._other_than(keep) is None
+
+    def _other_than(self, keep: Behaviour | None) -> Operation | None:
+        return next((one for one in tuple(self._operations) if one.behaviour != keep), None)
 
     async def drained(self, keep: Behaviour | None) -> None:
         """Wait until all running requests and jobs use the version `keep`.
@@ -187,7 +217,10 @@ class Guards:
         try:
             while not self.are_drained(keep):
                 self._changed.clear()
-                await self._changed.wait()
+                is_here = self._other_than(keep) is not None  # a child cannot wake this task
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(None if is_here else _POLL_S):
+                        await self._changed.wait()
         finally:
             self._waiters -= 1
 
@@ -197,13 +230,13 @@ class Guards:
         Return "" if there is none. If `keep` is None, all running requests and jobs count. `node`
         is the name of this node, which the description mentions.
         """
-        for operation in tuple(self._operations):
-            if operation.behaviour != keep:
-                age_s = self.now_s() - operation.began_s
-                minutes = round(age_s / 60)
-                age = f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"
-                return (
-                    f"{operation.name or 'an operation'}, open for {age} on {node}, started at"
-                    f" {operation.behaviour.version}"
-                )
-        return ""
+        operation = self._other_than(keep)
+        if operation is None:
+            return "" if self.are_drained(keep) else f"an operation in a child process of {node}"
+        age_s = self.now_s() - operation.began_s
+        minutes = round(age_s / 60)
+        age = f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"
+        return (
+            f"{operation.name or 'an operation'}, open for {age} on {node}, started at"
+            f" {operation.behaviour.version}"
+        )

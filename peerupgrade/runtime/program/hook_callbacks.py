@@ -9,6 +9,7 @@ store has recorded its success; a new master continues with the remaining hooks.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping
@@ -19,6 +20,7 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from peerupgrade.adapters.threads import in_loop
 from peerupgrade.compat.node import OldStepContext
 from peerupgrade.core.data.progress import due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks
@@ -53,7 +55,8 @@ from peerupgrade.errors import (
     UnavailableError,
 )
 from peerupgrade.ports import Store
-from peerupgrade.runtime.program.calling import call, check_callback
+from peerupgrade.runtime.program.calling import check_callback
+from peerupgrade.runtime.program.hook_thread import HookThread
 from peerupgrade.settings import check_name
 from peerupgrade.wording.secrecy import masked
 
@@ -90,6 +93,7 @@ class StepContext(OldStepContext):
         """Save the progress of a once-per-upgrade function (a hook) in the store.
 
         If the hook is interrupted, its next run finds the saved value in `context.checkpoint`.
+        In a plain `def` hook, write `node.run_sync(context.save(...))`.
 
         Args:
             checkpoint: Any value that a collection can store. If it is a dict, operators see the
@@ -121,7 +125,7 @@ class HookRecorder:
         self, store: Store, run: RunHooks, state: HookState, *, keeps_types: bool = True
     ) -> None:
         self.keeps_types = keeps_types
-        self._store = store
+        self._store, self._loop = store, asyncio.get_running_loop()
         self._run = run
         self.state = state
 
@@ -156,7 +160,7 @@ class HookRecorder:
             finished=new.finished,
             failure=new.failure,
         )
-        reply = await self._store.call(request)
+        reply = await in_loop(self._loop, self._store.call(request))  # a hook may have a thread
         if not isinstance(reply, Done):
             raise self._error(reply)
         self.state = new
@@ -231,7 +235,7 @@ class Register(Protocol):
 class _Hook:
     version: Version
     name: str
-    run: Callable[[HookRecorder], Awaitable[None]]
+    run: Callable[[HookRecorder, HookThread], Awaitable[None]]
     last: bool
 
 
@@ -299,7 +303,7 @@ class Hooks:
         }
         return by_phase | {phase.command: frozenset() for phase in self._commands}
 
-    async def run(self, effect: RunHooks, store: Store) -> None:
+    async def run(self, effect: RunHooks, store: Store, thread: HookThread) -> None:
         """Run the application's once-per-upgrade functions that are due and have not finished.
 
         `effect` says which versions are due, and whether to run the functions that precede the rise
@@ -329,16 +333,17 @@ class Hooks:
         for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
             state = _resumed(HookState(job.phase, hook.version, hook.name), saved, record)
             if not state.finished:
-                await self._run(hook, HookRecorder(store, effect, state, keeps_types=keeps_types))
+                progress = HookRecorder(store, effect, state, keeps_types=keeps_types)
+                await self._run(hook, progress, thread)
 
-    async def _run(self, hook: _Hook, progress: HookRecorder) -> None:
+    async def _run(self, hook: _Hook, progress: HookRecorder, thread: HookThread) -> None:
         # This shows operators that the hook has started. The error of another process is cleared,
         # because this one may have the release that fixes it.
         if not progress.state.number or progress.state.key not in self._tried:
             await progress.save(failure="")
             self._tried.add(progress.state.key)
         try:
-            await hook.run(progress)
+            await hook.run(progress, thread)
         except Exception as error:
             await progress.save_failure(error)
             raise
@@ -357,9 +362,11 @@ def _resumed(
     return state if new.key in saved else replace(new, checkpoint=REVERSIBLE)
 
 
-async def _run_function(hook: HookFunction, progress: HookRecorder) -> None:
-    await call(hook, StepContext(progress))
+async def _run_function(hook: HookFunction, progress: HookRecorder, thread: HookThread) -> None:
+    await thread.call(hook, StepContext(progress))
 
 
-async def _run_command(hook: HookOfCommand, previous: str, progress: HookRecorder) -> None:
+async def _run_command(
+    hook: HookOfCommand, previous: str, progress: HookRecorder, _thread: HookThread
+) -> None:
     await hook(progress, previous)

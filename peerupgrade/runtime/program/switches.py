@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 from peerupgrade.core.model.versions import Version
-from peerupgrade.runtime.program.calling import call, check_callback
+from peerupgrade.runtime.program.calling import call_step, check_callback
 
 OnActing: TypeAlias = Callable[[str, str | None], Awaitable[None] | None]
 
@@ -37,4 +37,4 @@ class SwitchCallbacks:
         `previous` is the version that the node has behaved as so far, or None if there is none.
         """
         for callback in self._on_acting:
-            await call(callback, str(version), str(previous) if previous else None)
+            await call_step(callback, str(version), str(previous) if previous else None)

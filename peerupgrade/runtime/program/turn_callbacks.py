@@ -17,7 +17,7 @@ from peerupgrade.core.messages.inputs import InstalledChanged, StepOutcome
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, TimeLimitError
-from peerupgrade.runtime.program.calling import call, check_callback
+from peerupgrade.runtime.program.calling import call_step, check_callback
 
 _OWN_STEPS = (TurnStep.LEAVE, TurnStep.RETURN)  # the node itself performs them
 
@@ -74,7 +74,7 @@ def with_timeout(run: RunStep, where: str, timeout_s: float) -> RunStep:
 
         try:
             async with asyncio.timeout(timeout_s) as limit:
-                return await call(run, replace(context, report_wait=report_wait))
+                return await call_step(run, replace(context, report_wait=report_wait))
         except TimeoutError:
             if not limit.expired():
                 raise
@@ -224,14 +224,14 @@ class TurnCallbacks:
             return StepOutcome.DONE, ""
         if order.check_only:
             return await self._check(callbacks, context, work), ""
-        return StepOutcome.DONE, await call(callbacks.run, context) or ""
+        return StepOutcome.DONE, await call_step(callbacks.run, context) or ""
 
     async def _check(
         self, callbacks: _Callbacks, context: TurnContext, work: TurnProgress
     ) -> StepOutcome:
         is_done: bool | None
         if callbacks.is_done is not None:
-            is_done = await call(callbacks.is_done, context)
+            is_done = await call_step(callbacks.is_done, context)
         else:
             is_done = await self._is_done(work)
         if is_done is None:

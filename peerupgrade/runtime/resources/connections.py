@@ -31,7 +31,7 @@ from peerupgrade.core.messages.requests import ReadRecord
 from peerupgrade.core.refusals import other_store_error
 from peerupgrade.errors import ConfigError, DiskError, UnavailableError
 from peerupgrade.ports import Disk
-from peerupgrade.runtime.driving.disk_writer import DirectWriter, disk_writer
+from peerupgrade.runtime.driving.disk_writer import DirectWriter, DiskWriter
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.operators.serving import read_access, read_certificate
 from peerupgrade.settings import Settings, split_address
@@ -341,7 +341,7 @@ async def open_ports(
             disk,
             BoottimeClock(),
             transport,
-            DirectWriter() if settings.ephemeral else disk_writer(state_directory(settings)),
+            DirectWriter() if settings.ephemeral else DiskWriter(),
             is_new_cluster=is_new_cluster,
             store_place=place,
             is_store_intact=not settings.store and _is_embedded_store_intact(settings),

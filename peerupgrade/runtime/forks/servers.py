@@ -1,0 +1,81 @@
+"""Tells which part this process plays in a server that has worker processes."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from peerupgrade.errors import ConfigError
+
+LAZY_APPS = "start uWSGI with --lazy-apps (lazy-apps = true)"
+
+
+def is_gunicorn() -> bool:
+    """Return True in the master and the workers of gunicorn."""
+    is_named = os.environ.get("SERVER_SOFTWARE", "").startswith("gunicorn")
+    return is_named and "gunicorn.arbiter" in sys.modules  # any subprocess inherits the variable
+
+
+def is_worker() -> bool:
+    """Return True in a worker of gunicorn, uWSGI, or a server that uses `multiprocessing`."""
+    if is_gunicorn():
+        # Its processes reopen their logs on this signal, but the master installs its handlers only
+        # after it has preloaded the application.
+        return signal.getsignal(signal.SIGUSR1) != signal.SIG_DFL
+    if uwsgi := _uwsgi():
+        return bool(uwsgi.worker_id())
+    multiprocessing = sys.modules.get("multiprocessing")
+    return multiprocessing is not None and multiprocessing.parent_process() is not None
+
+
+def _uwsgi() -> Any:
+    """Return the module that uWSGI builds into its interpreter, or None under other servers."""
+    module = sys.modules.get("uwsgi")
+    return module if hasattr(module, "worker_id") else None
+
+
+def is_before_uwsgi_fork() -> bool:
+    """Return True while uWSGI loads the application in the process that it will fork.
+
+    No thread may run there. uWSGI forks without the interpreter's lock, so if a thread has that
+    lock at the moment, the worker waits for it for ever.
+    """
+    uwsgi = _uwsgi()
+    if uwsgi is None or uwsgi.worker_id():
+        return False
+    return bool(uwsgi.masterpid() == os.getpid() if uwsgi.masterpid() else uwsgi.numproc > 1)
+
+
+def check_uwsgi(*, ephemeral: bool) -> None:
+    """Refuse the modes of uWSGI in which a node cannot run in a thread.
+
+    Raises:
+        ConfigError: uWSGI needs another option, which the hint names.
+    """
+    uwsgi = _uwsgi()
+    if uwsgi is not None and not uwsgi.has_threads:
+        raise ConfigError(
+            "uWSGI does not let threads run, so the node would lose touch with its cluster",
+            hint="start uWSGI with --enable-threads (enable-threads = true)",
+        )
+    if is_before_uwsgi_fork() and uwsgi.numproc > 1 and not ephemeral:
+        raise ConfigError(
+            "uWSGI loads the application before it forks its workers, so all of them would be the"
+            " same member",
+            hint=f"{LAZY_APPS} and use worker_settings, or make the node ephemeral",
+        )
+
+
+def after_uwsgi_fork(callback: Callable[[], None]) -> None:
+    """Let uWSGI call a function in each new worker. It does not run Python's handlers for forks."""
+    uwsgi = _uwsgi()
+    earlier = getattr(uwsgi, "post_fork_hook", lambda: None)
+
+    def both() -> None:
+        earlier()
+        callback()
+
+    uwsgi.post_fork_hook = both

@@ -1,0 +1,51 @@
+"""Connects the collections of a node with whichever run is the current one."""
+
+from __future__ import annotations
+
+from peerupgrade.core.membership.serving import (
+    serving_behaviour,
+)
+from peerupgrade.core.messages.replies import Reply
+from peerupgrade.core.messages.requests import Origin, Request
+from peerupgrade.core.model.versions import Version
+from peerupgrade.data.collection import Access
+from peerupgrade.data.types import TYPES_LEVEL
+from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.process import Process
+from peerupgrade.runtime.life.states import State
+from peerupgrade.wording.secrecy import masked
+
+
+def data_access(declared: Declaration, process: Process) -> Access:
+    """Return the functions through which a collection uses its node."""
+
+    async def call(request: Request) -> Reply:
+        started = process.started()
+        return await started.inside(started.ports.store.call(request))
+
+    def current_writer() -> tuple[Origin, Version] | None:
+        started = process.started()
+        # The origin is read first. If the node switches in between, the store refuses the write.
+        membership = started.core.membership
+        origin = membership.origin
+        behaviour = serving_behaviour(membership, started.ports.clock.now_s())
+        is_alive = started.driver.failure is None
+        return (origin, behaviour.version) if is_alive and behaviour and origin else None
+
+    def keeps_types() -> bool:
+        started = process.run.started
+        record = started.core.membership.record if started is not None else None
+        return record is not None and record.level >= TYPES_LEVEL
+
+    async def catch_up(refused: Origin | None, reason: str) -> bool:
+        started = process.started()
+        if process.run.state in (State.FAILED, State.STOPPED):
+            return False
+        return await started.inside(started.conditions.wait_writable(refused, reason))
+
+    def obstacle() -> str:
+        membership = process.started().core.membership
+        return masked(membership.store_failure) or process.run.standing.reason
+
+    latency = declared.application.latency
+    return Access(call, current_writer, latency, declared.parse, keeps_types, catch_up, obstacle)

@@ -1,0 +1,187 @@
+"""What the author has declared about a node. It outlives every start, and every fork."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import secrets
+import socket
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from peerupgrade import __version__
+from peerupgrade.adapters.addresses import loopback_id, resolve
+from peerupgrade.api.listener import Listener
+from peerupgrade.core.data.pace import Pace
+from peerupgrade.core.gossip.machine import GossipConfig
+from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.model.networks import network_of
+from peerupgrade.core.model.schemes import Scheme
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.node import MastershipConfig, NodeCore
+from peerupgrade.ports import Transport
+from peerupgrade.runtime.driving.driver import Ports
+from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.operators.receivers import Notifying
+from peerupgrade.runtime.program.application import Application
+from peerupgrade.runtime.program.version_reader import VersionReader, supported
+from peerupgrade.runtime.resources.connections import Connect, place_of
+from peerupgrade.settings import Settings, WorkerSettings
+
+# A stopped worker stays a member this long, so that its successor can join before the version
+# rises. It is the time that gunicorn allows for a start.
+_LINGER_S = 30.0
+
+
+@dataclass(slots=True)
+class Role:
+    """Options that set a special node, such as an agent's, apart from one embedded in a program.
+
+    The node reads these options at each start.
+
+    Attributes:
+        joins: Whether the node becomes a member, and does not only watch the cluster.
+        has_own_program: Whether the program runs in this process. It is False for an agent.
+        continues: Whether this agent has replaced another one in the same process.
+        takes_over: Whether a new release of the program starts beside the one that serves.
+        has_lasting_switches: Whether a switch to another acting version alters something that
+            outlives the node, such as a database.
+        supervision: How the health of a program that the node's agent runs is judged.
+        receivers: Who is sent notifications.
+        read_store: Reads the URL of the store again, in case its password has changed.
+        listener: Open sockets for the HTTP server; None if it opens its own.
+    """
+
+    joins: bool = True
+    has_own_program: bool = True
+    continues: bool = False
+    takes_over: bool = False
+    has_lasting_switches: bool = False
+    supervision: Supervision | None = None
+    receivers: tuple[Notifying, ...] = ()
+    read_store: Callable[[], str] | None = None
+    listener: Listener | None = None
+
+
+class Declaration:
+    """The settings, callbacks and role of a node, from which each of its runs is built.
+
+    Attributes:
+        settings: The settings, with the present name if the node is ephemeral.
+        expects_startup: Whether an application's startup follows the next start.
+        after_start: Functions that are called at the end of each start.
+        after_input: Functions that are called whenever the state of the node may have changed.
+    """
+
+    def __init__(self, settings: Settings, connect: Connect) -> None:
+        self.settings, self._given_name = settings, settings.name
+        self.connect = connect
+        self.versions = VersionReader(settings)
+        self.config = _config(settings, self.versions.scheme)
+        self.application = Application(
+            settings.name, settings.cluster, self.parse, self.config.installed
+        )
+        self.role = Role()
+        self.expects_startup = False
+        self.after_start: list[Callable[[], None]] = []
+        self.after_input: list[Callable[[], None]] = []
+
+    def parse(self, version: str) -> Version:
+        """Parse a version by the node's present scheme."""
+        return self.versions.scheme.parse(version)
+
+    @property
+    def serves_on_demand(self) -> bool:
+        """Whether the HTTP server is loaded only when its first client connects.
+
+        That is so for most embedded nodes. Agents, and the temporary nodes of commands, load it at
+        once, because they exist to answer requests. So does a node that installs releases, because
+        an installation may replace the server's files.
+        """
+        role = self.role
+        return role.joins and role.has_own_program and not self.application.turns.installs
+
+    def generate_name(self) -> None:
+        """Give an ephemeral node a new name, which no other start or process has."""
+        name = self.application.name = _generated_name(self._given_name)
+        self.settings = dataclasses.replace(self.settings, name=name)
+        self.config = replace(self.config, id=name)
+
+    async def make_core(self, ports: Ports, *, has_startup: bool) -> NodeCore:
+        """Return a new core for a node that has opened these ports."""
+        settings, application, role = self.settings, self.application, self.role
+        gossiping = await self._gossip_config(ports.transport)
+        config = replace(
+            self.config,
+            joins=role.joins,
+            has_own_program=role.has_own_program,
+            is_worker=role.has_own_program and servers.is_worker(),
+            continues=role.continues,
+            takes_over=role.takes_over,
+            has_lasting_switches=role.has_lasting_switches,
+            collections={name: formats.versions for name, formats in application.formats.items()},
+            steps={} if settings.observer else application.hooks.versions,
+            installs=application.turns.installs,
+            restarts=application.turns.restarts,
+            prepares=application.turns.prepares,
+            gossip=gossiping.address if gossiping else "",
+            loopback=loopback_id(),
+            is_new_cluster=ports.is_new_cluster,
+            is_store_intact=ports.is_store_intact,
+            store=ports.store_place,
+        )
+        state = ports.disk.load()
+        if state.store and state.store == place_of(settings.moved_from):
+            state = replace(state, store="")
+        return NodeCore(
+            config=config,
+            lock=MastershipConfig(len(ports.locks), settings.lock_ttl_s),
+            initial_state=state,
+            rng=ports.rng,
+            pace=Pace(full=settings.conversion_pace == "full"),
+            probing=application.health_checks.probing,
+            supervision=Supervision(healthy_after_s=0.0) if has_startup else role.supervision,
+            checks=application.upgrade_checks.all,
+            gossiping=gossiping,
+        )
+
+    async def _gossip_config(self, transport: Transport | None) -> GossipConfig | None:
+        if transport is None:
+            return None
+        address, join = transport.address, tuple(await resolve(self.settings.join))
+        return GossipConfig(address, join, network=network_of(address, loopback_id()))
+
+
+def _config(settings: Settings, scheme: Scheme) -> NodeConfig:
+    installed, lowest = supported(scheme, settings.installed, settings.lowest_supported)
+    linger_s = (settings.lease_s or _LINGER_S) if isinstance(settings, WorkerSettings) else 0.0
+    return NodeConfig(
+        id=settings.name,
+        installed=installed,
+        lowest=lowest,
+        scheme=scheme.text,
+        release=__version__,
+        lease_s=settings.lease_s,
+        lease_margin_s=settings.guard_max_s,
+        address=settings.address,
+        zone=settings.zone,
+        labels=settings.shown_labels,
+        bootstrap_expect=settings.bootstrap_expect,
+        partitions=settings.partitions,
+        quarantine_s=settings.quarantine_s,
+        bake_ms=round(settings.bake_s * 1000),
+        linger_ms=round(linger_s * 1000),
+        ephemeral=settings.ephemeral,
+        observes=settings.observer,
+    )
+
+
+def _generated_name(prefix: str) -> str:
+    """Return a unique node name, made of the prefix or the host name, and random characters."""
+    host = re.sub(r"[^A-Za-z0-9.-]", "", socket.gethostname()).lstrip(".-")
+    return (
+        f"{(prefix or host or 'node').encode()[:63].decode(errors='ignore')}-{secrets.token_hex(4)}"
+    )

@@ -1,0 +1,144 @@
+"""Answers gates and begins operations in any state of a node, and in any process.
+
+While a node serves normally, the caches of `program/guards.py` give the same results faster.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from peerupgrade.adapters.threads import (
+    in_thread,
+    running_loop,
+)
+from peerupgrade.core.membership.serving import (
+    UNKNOWN,
+)
+from peerupgrade.core.model.versions import Behaviour, Version
+from peerupgrade.errors import SuspendedError, UnavailableError
+from peerupgrade.runtime.forks.family import Parent
+from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.process import Process
+from peerupgrade.runtime.life.run import Run
+from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.states import State
+from peerupgrade.runtime.program.guards import (
+    Guards,
+    Operation,
+)
+from peerupgrade.runtime.program.standing import NOT_STARTED, Standing
+
+_log = logging.getLogger("peerupgrade")
+
+
+class Gatekeeper:
+    """The uncached paths of `Node.is_active` and `Node.guard`."""
+
+    def __init__(self, declared: Declaration, process: Process) -> None:
+        self._declared, self._process = declared, process
+        self._warned_in: Run | None = None
+
+    def standing(self) -> Standing:
+        """Return the standing by which gates answer."""
+        self._process.prepare(is_gate=True)
+        return self._process.standing()
+
+    def behaviour(self) -> Behaviour | None:
+        """Return the behaviour of the program now; None if it may not serve."""
+        return self.standing().behaviour(self._process.run.guards.now_s())
+
+    def is_active(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
+        """Answer a gate."""
+        behaviour = self._process.run.guards.current
+        if behaviour is None:
+            standing = self.standing()
+            behaviour = standing.behaviour(self._process.run.guards.now_s()) or standing.last
+            if not standing.is_running:
+                self._warn_of_fixed_answers(standing)
+        if behaviour is None or behaviour == UNKNOWN:
+            return self._declared.settings.ephemeral and self._answer_unknown(wanted, fallback)
+        newest = behaviour.provisional if provisional else None
+        return (newest or behaviour.version) >= wanted
+
+    def _answer_unknown(self, wanted: Version, fallback: bool | None) -> bool:
+        """Answer a gate of an ephemeral node that does not know the acting version."""
+        config = self._declared.config
+        if wanted <= config.lowest or wanted > config.installed:
+            return wanted <= config.lowest
+        if fallback is not None:
+            return fallback
+        raise UnavailableError(
+            f"this node has not joined its cluster yet, so it does not know whether {wanted} is"
+            " active",
+            hint=f"start it and its store, or write is_active({wanted.text!r}, fallback=False)",
+        )
+
+    def _warn_of_fixed_answers(self, standing: Standing) -> None:
+        run, name = self._process.run, self._declared.settings.name
+        if run is self._warned_in or run.state not in (State.NEW, State.FAILED):
+            return
+        self._warned_in = run
+        if standing == NOT_STARTED:
+            _log.warning(
+                "node %s was not started in this process, so `is_active` is False whatever the"
+                " cluster acts at: start the node first, or run an agent beside the program",
+                name,
+            )
+        else:
+            _log.warning(
+                "Node %s no longer follows its cluster, because %s. `is_active` keeps its last"
+                " answers here, so restart this process.",
+                *(name, standing.reason),
+            )
+
+    async def wait_returned(self) -> None:
+        """Wait briefly if the node is about to be admitted again, as after a frozen process."""
+        returning = self._returning()
+        if isinstance(returning, Parent):
+            await in_thread(returning.wait_returned)
+        elif returning is not None:
+            await returning.inside(returning.conditions.wait_returned())
+
+    def wait_returned_sync(self) -> None:
+        """Do the same as `wait_returned`, in synchronous code."""
+        returning = self._returning()
+        if isinstance(returning, Parent):
+            returning.wait_returned()
+        elif returning is not None and returning.loop is not running_loop():
+            returning.inside_sync(returning.conditions.wait_returned())
+
+    def _returning(self) -> Started | Parent | None:
+        """Return whom a new operation should first wait for, because a lease has just ended."""
+        process = self._process
+        process.prepare()
+        guards, started = process.run.guards, process.run.started
+        if guards.current is not None or not process.standing().may_be_returning(guards.now_s()):
+            return None
+        return process.followed or (started if started and started.loop.is_running() else None)
+
+    def begin(self, name: str) -> tuple[Guards, Operation]:
+        """Begin an operation, and return it with the object that must end it.
+
+        Raises:
+            SuspendedError: The node may not serve.
+        """
+        process = self._process
+        guards = process.run.guards
+        while True:
+            outer, parent = guards.current, process.followed
+            behaviour = outer or self._admitted_behaviour()
+            operation = guards.begin(behaviour, name, parent.hold(behaviour) if parent else None)
+            # The node may have switched meanwhile, without waiting for this operation.
+            standing = process.standing()
+            is_current = standing.is_running and standing.behaviour(guards.now_s()) == behaviour
+            if outer or is_current:  # mutant: guard race
+                return guards, operation
+            guards.end(operation)
+
+    def _admitted_behaviour(self) -> Behaviour:
+        standing = self._process.standing()
+        behaviour = standing.behaviour(self._process.run.guards.now_s())
+        if behaviour is None or not standing.is_running:
+            name = self._declared.settings.name
+            raise SuspendedError(f"node {name!r} does not operate: {standing.reason}")
+        return behaviour

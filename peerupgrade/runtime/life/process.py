@@ -1,0 +1,206 @@
+"""Keeps the current run of a node in this process, and replaces it after a stop or a fork.
+
+Theory of operation: only the forking thread survives a fork, so the child's copy of the run is
+useless, and some of its locks may be held for ever. A handler for forks therefore gives the child a
+new run at once, which is not started. Nothing else checks which process it is in.
+
+Until that run starts, the child follows its parent's node (`forks/family.py`). It starts by itself
+only if the node is ephemeral and ran in a thread, and only when following is not enough: the child
+needs the store, has callbacks that must run in each process, or has outlived its parent's node. The
+callbacks of an asyncio program are never moved to a child, because they use the parent's sockets.
+
+uWSGI forks in a way that no thread is safe from. There, the first start is put off until after the
+fork (`forks/servers.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from weakref import WeakSet
+
+from peerupgrade.adapters.threads import result_of, unpatched, wait_done
+from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.forks.family import Children, Parent
+from peerupgrade.runtime.forks.fork_memory import ForkMemory
+from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.node_thread import NodeThread
+from peerupgrade.runtime.life.run import Run
+from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.states import State
+from peerupgrade.runtime.program.standing import NOT_STARTED, Standing
+
+_processes: WeakSet[Process] = WeakSet()
+
+
+class Process:
+    """The life of one node in this process.
+
+    Args:
+        declared: What each run is built from.
+        start: Starts the node in the running event loop, and waits until it may serve.
+    """
+
+    def __init__(self, declared: Declaration, start: Callable[[], Awaitable[None]]) -> None:
+        self._declared, self._start = declared, start
+        self._memory = ForkMemory() if declared.settings.ephemeral else None
+        self._children: Children | None = Children()  # a pool may be forked before the start
+        self._parent: Parent | None = None
+        self._starts_on_use = False
+        self._claiming = unpatched("_thread", "allocate_lock")()
+        self.run = Run(declared, self._memory)
+        _processes.add(self)
+
+    # --- which run --------------------------------------------------------------------------------
+
+    def after_fork(self) -> None:
+        """In a forked child, replace the run that belongs to the parent."""
+        inherited = self.run
+        self._starts_on_use |= inherited.thread is not None and self._declared.settings.ephemeral
+        if inherited.stop_at_end is not None:
+            inherited.stop_at_end.disown()
+        self._become_child()
+        self._claiming = unpatched("_thread", "allocate_lock")()
+        self.run = Run(self._declared, self._memory, self._parent)  # mutant: fork run
+
+    def _become_child(self) -> None:
+        if self._children is not None:
+            self._parent = Parent(self._children.file, self._children.told)
+        elif self._parent is not None:
+            self._parent = self._parent.forked()
+        self._children = None
+
+    def _next_run(self) -> Run:
+        """Return the run for a start: the current one, unless that has ended."""
+        run = self.run
+        if run.is_spent:
+            if run.thread is not None:
+                run.thread.close()
+            self.run = Run(self._declared, self._memory, self._parent, run.standing)
+        return self.run
+
+    @property
+    def followed(self) -> Parent | None:
+        """The parent whose node answers for this process, or None if its own run does."""
+        run, parent = self.run, self._parent
+        if parent is None or run.state is State.NEW or run.state is State.STARTING:
+            return parent
+        thread = run.thread
+        is_starting = thread is not None and not thread.started.done()
+        return parent if is_starting and parent.standing().is_running else None
+
+    @property
+    def is_running(self) -> bool:
+        """True if the node runs here or in the parent, or will start when it is used."""
+        if self.run.state not in (State.NEW, State.STOPPED) or self._starts_on_use:
+            return True
+        return (parent := self.followed) is not None and parent.standing().is_running
+
+    def standing(self) -> Standing:
+        """Return the standing of the node that answers for this process."""
+        parent = self.followed
+        return self.run.standing if parent is None else parent.standing()
+
+    # --- start and stop ---------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Start the node in the running event loop."""
+        if self._children is None or not self._children.file.is_open:
+            self._children = Children()
+        run = self._next_run()
+        self._starts_on_use &= run.thread is not None  # otherwise the program has taken charge
+        await run.start(self._children)
+
+    def start_in_thread(self) -> None:
+        """Start the node in a thread, unless it runs already; see `Node.start_in_thread`."""
+        ephemeral = self._declared.settings.ephemeral
+        servers.check_uwsgi(ephemeral=ephemeral)
+        if servers.is_before_uwsgi_fork():  # mutant: uwsgi
+            self._starts_on_use = True  # in case the application replaces the hook
+            self._become_child()
+            self.run = Run(self._declared, self._memory, self._parent)
+            servers.after_uwsgi_fork(self._start_thread)
+        elif ephemeral or self.followed is None or not self.standing().is_running:
+            self._start_thread()
+
+    def _start_thread(self, *, joins_wait: bool = True) -> None:
+        """Start the thread once. Later callers wait for that start only with `joins_wait`."""
+        with self._claiming:  # mutant: fork lock
+            run = self._next_run()
+            is_first = run.thread is None and run.state is State.NEW
+            if is_first:
+                run.thread = NodeThread()
+        thread = run.thread
+        if thread is None or thread.is_caller:
+            return
+        if is_first:
+            thread.begin(self._start)
+            wait_done(thread.started)
+        elif joins_wait:  # the start may in turn be waiting for this thread, in a callback
+            wait_done(thread.started, self._declared.settings.start_timeout_s or None)
+        if thread.started.done():
+            thread.started.result()
+            self._starts_on_use = False
+
+    def stop_thread(self) -> None:
+        """Stop a node that runs in a thread of this process, and wait for the thread."""
+        run, thread = self.run, self.run.thread
+        if thread is None:
+            return
+        wait_done(thread.started)
+        if run.started is not None and not thread.ended.done():
+            result_of(asyncio.run_coroutine_threadsafe(run.stop(), run.started.loop))
+        thread.close()
+        wait_done(thread.ended)
+        if run.state is State.STOPPED:
+            run.thread = None
+
+    # --- use --------------------------------------------------------------------------------------
+
+    def prepare(self, *, needs_store: bool = False, is_gate: bool = False) -> None:
+        """Start the node of a forked process if following its parent is not enough.
+
+        A gate does not wait for a start that another thread has begun, if the parent can answer.
+
+        Raises:
+            PeerUpgradeError: The start has failed. The next use tries again.
+        """
+        if not self._starts_on_use or (self.run.thread is not None and self.run.thread.is_caller):
+            return
+        if servers.is_before_uwsgi_fork():
+            raise ConfigError(
+                "the node is used while uWSGI loads the application, but it can start only after"
+                " uWSGI has forked its workers",
+                hint=f"{servers.LAZY_APPS}, or use the node only in requests",
+            )
+        can_follow = self.followed is not None and self.standing().is_running
+        if needs_store or not can_follow or self._declared.application.has_process_callbacks:
+            self._start_thread(joins_wait=not (is_gate and can_follow))
+
+    def started(self) -> Started:
+        """Return the connections of this process's own run.
+
+        Raises:
+            UnavailableError: The node was not started in this process.
+        """
+        self.prepare(needs_store=True)
+        started, name = self.run.started, self._declared.settings.name
+        if started is not None:
+            return started
+        if self.followed is not None and self.standing() != NOT_STARTED:
+            raise UnavailableError(
+                f"node {name!r} runs in the process from which this one was forked, so only gates"
+                " and guards work here",
+                hint="ask it there, or start another node in this process",
+            )
+        raise UnavailableError(f"node {name!r} was not started", hint="await node.start() first")
+
+
+def _after_fork() -> None:
+    for process in _processes:
+        process.after_fork()
+
+
+os.register_at_fork(after_in_child=_after_fork)

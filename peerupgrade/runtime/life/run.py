@@ -1,0 +1,324 @@
+"""A run: everything that belongs to one start of a node in one process.
+
+That is its thread, event loop, connections, disk writer, guards and caches. A restart or a fork
+repairs none of them, but replaces the whole run (`process.py`). Its states are in `states.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Coroutine, Sequence
+from contextlib import AsyncExitStack
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.advertising import follows_store
+from peerupgrade.adapters.gossip import GossipLink
+from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.messages.effects import Emit
+from peerupgrade.core.messages.inputs import (
+    DetailsChanged,
+    Stop,
+)
+from peerupgrade.core.messages.requests import Leave
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.versions import Behaviour
+from peerupgrade.data.types import TYPES_LEVEL
+from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.driving.driver import Driver
+from peerupgrade.runtime.driving.event_log import Events
+from peerupgrade.runtime.driving.waiters import Waiters
+from peerupgrade.runtime.forks.family import Children, Parent
+from peerupgrade.runtime.forks.fork_memory import ForkMemory
+from peerupgrade.runtime.life.conditions import NodeConditions
+from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.node_thread import NodeThread
+from peerupgrade.runtime.life.reaper import Reaper
+from peerupgrade.runtime.life.sign_off import sign_off
+from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.startup import Startup
+from peerupgrade.runtime.life.states import TRANSITIONS, State, Trigger
+from peerupgrade.runtime.life.stop_at_end import StopAtEnd
+from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
+from peerupgrade.runtime.operators.serving import Listening, serve
+from peerupgrade.runtime.program.guards import (
+    Guards,
+)
+from peerupgrade.runtime.program.standing import NOT_STARTED, Standing, standing_of
+from peerupgrade.runtime.resources.connections import open_ports
+from peerupgrade.settings import ignored_variables
+from peerupgrade.wording.secrecy import masked
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.operators.operations import Operations
+
+_log = logging.getLogger("peerupgrade")
+
+
+class Run:
+    """One start of a node in one process.
+
+    Args:
+        declared: What the run is built from.
+        memory: The memory that an ephemeral node shares with other workers.
+        parent: In a forked process, the link to its parent.
+        before: The standing until the node has started.
+
+    Attributes:
+        thread: The thread that was started for the node; None if it uses the program's event loop.
+        served: The node's HTTP server; None until it listens.
+        has_crashed: Whether the program has ended with an error, which restarts a bake time.
+    """
+
+    def __init__(
+        self,
+        declared: Declaration,
+        memory: ForkMemory | None,
+        parent: Parent | None = None,
+        before: Standing = NOT_STARTED,
+    ) -> None:
+        self._declared, self._memory, self._parent = declared, memory, parent
+        self.state = State.NEW
+        self.standing = before
+        self.guards = Guards()
+        self.events = Events(declared.settings.name)
+        self.thread: NodeThread | None = None
+        self.started: Started | None = None
+        self.startup: Startup | None = None
+        self.served: Listening | None = None
+        self.has_crashed = False
+        self.stop_at_end: StopAtEnd | None = None
+        self._resources, self._http = AsyncExitStack(), AsyncExitStack()
+        self._children: Children | None = None
+        self._reaper: Reaper | None = None
+        self._lacks_types = False  # the cluster was last seen below the protocol level for them
+
+    @property
+    def is_spent(self) -> bool:
+        """True if another start needs a new run."""
+        return self.state is State.STOPPED or (self.thread is not None and self.thread.ended.done())
+
+    def _advance(self, trigger: Trigger) -> bool:
+        """Change the state, or return False if the trigger has no effect in the present one."""
+        state = TRANSITIONS[self.state].get(trigger)
+        if state is None:
+            return False
+        self.state = state
+        if self.started is not None:
+            self.started.conditions.is_stopping |= state is State.STOPPING
+            self._publish(self.started)
+        return True
+
+    # --- start ------------------------------------------------------------------------------------
+
+    async def start(self, children: Children) -> None:
+        """Open the connections and start the driver, as `Node.start` describes."""
+        declared = self._declared
+        if not self._advance(Trigger.START):
+            raise ConfigError(
+                f"node {declared.settings.name!r} is already running", hint="stop it first"
+            )
+        if declared.settings.ephemeral:
+            declared.generate_name()
+            self.events.node = declared.settings.name
+        if declared.role.has_own_program:
+            self._children = children
+        try:
+            self.started = await self._connect()
+            self._advance(Trigger.CONNECTED)
+            await self._start_tasks(self.started)
+        except BaseException:
+            self._advance(Trigger.KILL)
+            await self._close()
+            raise
+
+    async def _connect(self) -> Started:
+        declared, settings, role = self._declared, self._declared.settings, self._declared.role
+        has_startup, declared.expects_startup = declared.expects_startup, False
+        is_embedded = role.has_own_program and role.joins and declared.connect is open_ports
+        if is_embedded and (warning := ignored_variables(settings)):
+            _log.warning("%s", warning)
+        # An import blocks the event loop, so after this point it could make the store seem silent.
+        if settings.listen and not declared.serves_on_demand:
+            server_class()
+        if role.receivers:
+            notifier_class()
+        more = () if role.read_store is None else (role.read_store,)
+        ports, links = await self._resources.enter_async_context(declared.connect(settings, *more))
+        core = await declared.make_core(ports, has_startup=has_startup)
+        # The process that made the memory may restart its node much later, when it is outdated.
+        if self._parent and self._memory and (told := self._memory.recall()):
+            core.membership.receive_peer_record(told)  # it has no effects before the start
+        self.guards.attach(ports.clock.now_s, self._are_children_drained)
+        driver = Driver(core, ports, declared.application, self.guards, self._after_input)
+        waiters = Waiters()
+        self.startup = Startup(driver.feed) if has_startup else None
+        self._reaper = Reaper(self._children, ports, driver) if self._children else None
+
+        @cache
+        def operations() -> Operations:
+            return operations_class()(
+                cluster=settings.cluster,
+                versions=declared.versions,
+                core=core,
+                driver=driver,
+                ports=ports,
+                links=links,
+                application=declared.application,
+                guards=self.guards,
+                waiters=waiters,
+                event_log=self.events,
+                receivers=role.receivers,
+            )
+
+        conditions = NodeConditions(core, driver, waiters, ports, settings)
+        loop = asyncio.get_running_loop()
+        return Started(loop, core, ports, driver, waiters, conditions, operations)
+
+    async def _start_tasks(self, started: Started) -> None:
+        declared, driver, transport = self._declared, started.driver, started.ports.transport
+        driver.start()
+        if self.startup is not None:
+            driver.tasks.keep(partial(self.startup.limit, started.core.membership, started.waiters))
+        for wanted in declared.role.receivers:
+            driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
+        if transport is not None:
+            await transport.start(driver.receive_packet)
+        if isinstance(transport, GossipLink) and follows_store(declared.settings):
+            driver.spawn(_register_gossip(transport, driver, started.core.config.gossip))
+        if declared.role.has_own_program:
+            self.stop_at_end = StopAtEnd(self.stop, declared.settings.stop_timeout_s)
+        for callback in declared.after_start:
+            callback()
+
+    async def wait_operating(self, started: Started, *, patient: bool) -> None:
+        """Wait until the program may serve, as `Node.wait_operating` describes."""
+        declared, conditions = self._declared, started.conditions
+        await conditions.wait_operating(declared.settings.start_timeout_s or None, patient=patient)
+        is_judged = self.startup or declared.application.health_checks.probing
+        if declared.role.has_own_program and not is_judged:
+            await conditions.wait_lone_raise()  # mutant: lone raise
+
+    async def serve(self, started: Started) -> str:
+        """Serve the HTTP API until the run ends, and return its URL."""
+        declared = self._declared
+        self.served = await serve(
+            declared.settings,
+            started.operations,
+            self._http,
+            on_demand=declared.serves_on_demand,
+            listener=declared.role.listener,
+        )
+        if not declared.settings.address:
+            started.driver.feed(DetailsChanged(address=self.served.address))
+        return self.served.url
+
+    # --- stop -------------------------------------------------------------------------------------
+
+    async def in_own_loop(self, stopping: Coroutine[Any, Any, None]) -> None:
+        """Run `stop` or `kill` in the node's event loop, or here if that loop has ended."""
+        started = self.started
+        await (started.inside(stopping) if started and started.loop.is_running() else stopping)
+
+    async def stop(self, *, leave: bool | None = None, has_failed: bool = False) -> None:
+        """Stop in order, as `Node.stop` describes. `has_failed` says that the program crashed."""
+        started, settings = self.started, self._declared.settings
+        if started is None or not self._advance(Trigger.STOP):
+            return
+        has_failed |= self.has_crashed or bool(self.startup and not self.startup.has_succeeded)
+        stop = Stop(settings.on_stop == "leave" if leave is None else leave, has_failed=has_failed)
+        try:
+            await self._http.aclose()
+            await sign_off(started, self.guards, settings, stop)
+            if self._reaper is not None:
+                await self._reaper.reap()
+        finally:
+            await self._close()
+
+    async def kill(self) -> None:
+        """Stop without telling the store."""
+        if self._advance(Trigger.KILL):
+            await self._close()
+
+    async def _close(self) -> None:
+        async with AsyncExitStack() as stack:  # runs them all, from the last to the first
+            stack.callback(self._advance, Trigger.CLOSED)
+            stack.push_async_callback(self._resources.aclose)
+            if self.started is not None:
+                stack.push_async_callback(self.started.driver.close)
+            stack.push_async_callback(self._http.aclose)
+            if self.stop_at_end is not None:
+                stack.push_async_callback(self.stop_at_end.dismiss)
+
+    # --- after each input -------------------------------------------------------------------------
+
+    def _after_input(self, emitted: Sequence[Emit]) -> None:
+        started = self.started
+        assert started is not None
+        membership = started.core.membership
+        if started.driver.failure is not None:  # mutant: dead driver
+            self._advance(Trigger.DRIVER_FAILED)
+        self._publish(started)
+        for event in emitted:
+            self.events.publish(event, membership.record)
+        if self._declared.application.collections:
+            self._tell_collections(membership.record)
+        started.conditions.log_trouble()
+        if self._memory is not None:
+            self._memory.update(membership)
+            if self._parent is not None:
+                self._parent.leave_at_end(_leave_of(membership))
+        if self._reaper is not None and self.state is State.RUNNING:
+            self._reaper.look()
+        started.waiters.notify()
+        for callback in self._declared.after_input:
+            callback()
+
+    def _publish(self, started: Started) -> None:
+        """Bring up to date what other threads and forked processes know of the node."""
+        standing = standing_of(started.core.membership)
+        if started.driver.failure is not None:
+            standing = standing.ended(masked(f"it has failed ({started.driver.failure})"))
+        elif self.state is State.STOPPED:
+            standing = standing.ended("it has stopped")
+        elif self.state is State.STOPPING:  # running operations may still write
+            standing = replace(standing, is_running=False, reason="it is stopping")
+        self.standing = standing
+        self.guards.follow(standing, self._declared.versions.scheme)
+        if self._children is not None:
+            self._children.tell(standing)
+
+    def _are_children_drained(self, keep: Behaviour | None) -> bool:
+        """Tell everybody the present behaviour, and only then look for operations of another."""
+        assert self.started is not None
+        self._publish(self.started)  # mutant: steady before drain
+        return self._children is None or self._children.are_drained(keep)
+
+    def _tell_collections(self, record: ClusterRecord | None) -> None:
+        application = self._declared.application
+        if record is None or not record.is_converting:
+            application.latency.set_baseline()
+        if record is None or record.acting is None:
+            return
+        # Values keep their types only once every node can read them. A test on one node cannot
+        # show that change, so the log does.
+        lacked_types, self._lacks_types = self._lacks_types, record.level < TYPES_LEVEL
+        if lacked_types and not self._lacks_types:
+            for collection in application.collections.values():
+                collection.announce_types()
+
+
+def _leave_of(membership: Membership) -> Leave | None:
+    """Return the request that would end a node's present registration, if it has one."""
+    if not membership.registration.registered or membership.record is None:
+        return None
+    return Leave(membership.config.id, membership.newest_incarnation, membership.record.generation)
+
+
+async def _register_gossip(link: GossipLink, driver: Driver, first: str) -> None:
+    """Register a gossip address that is found only after the start, as when DNS was down."""
+    if (address := await link.routed_address()) != first:
+        driver.feed(DetailsChanged(gossip=address))

@@ -1,0 +1,61 @@
+"""Finishes the work of a node that stops, and tells the store."""
+
+from __future__ import annotations
+
+import logging
+
+from peerupgrade.core.messages.inputs import (
+    Resign,
+    SetAway,
+    Stop,
+)
+from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.program.guards import (
+    Guards,
+)
+from peerupgrade.settings import Settings
+
+_log = logging.getLogger("peerupgrade")
+
+# A worker's successor starts only after it has ended, so a worker waits just this long for a
+# store that is silent, and for one that has already failed.
+_HURRIED_S, _LAST_TRY_S = 2.0, 0.25
+
+
+async def sign_off(started: Started, guards: Guards, settings: Settings, stop: Stop) -> None:
+    """Wait for running hooks and operations, then leave the cluster or report the node as away.
+
+    All of that together may take `stop_timeout_s`.
+    """
+    driver, membership, now_s = started.driver, started.core.membership, started.ports.clock.now_s
+    deadline_s = now_s() + settings.stop_timeout_s
+    await finishes_within(driver.runner.finish_hook_thread(), settings.stop_timeout_s)
+    driver.feed(Resign())
+    # A member that is away is kept even after its lease has ended. So a leaving node with a lease
+    # is not marked as away, or it would stay a member if it were killed during the drain.
+    if not (stop.leave and settings.lease_s):
+        driver.feed(SetAway(True))
+    if not await finishes_within(guards.drained(None), deadline_s - now_s()):
+        _log.warning(
+            "%s: This node stops although operations still run after %.0f s (stop_timeout_s)."
+            " The oldest is %s.",
+            *(settings.name, settings.stop_timeout_s, guards.oldest(None, settings.name)),
+        )
+    driver.feed(stop)
+    if membership.config.ephemeral or membership.config.linger_ms:
+
+        def is_decided() -> bool:
+            return driver.stopped.is_set() or membership.store_failed_s is not None
+
+        await finishes_within(started.waiters.until(is_decided), _HURRIED_S)
+        await finishes_within(driver.wait_stopped(), _LAST_TRY_S)
+        if membership.store_failed_s is not None:
+            _log.info("%s: The store is down, so this node stops without leaving.", settings.name)
+            return
+    if not await finishes_within(driver.wait_stopped(), max(1.0, deadline_s - now_s())):
+        _log.warning(
+            "%s: The store did not confirm the stop, so the node is still a member and holds"
+            " back upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped",
+            *(settings.name, settings.name),
+        )

@@ -1,0 +1,104 @@
+"""Stops a node that its program has left running.
+
+A node that is not stopped stays a member, and holds back every upgrade. Programs end in two ways
+without a call of `stop`. An event loop in a daemon thread, or one that was never closed, is still
+usable when the interpreter exits. And `asyncio.run` cancels all tasks and waits for them, so a task
+of the node can stop it then.
+
+Programs cancel all tasks, too, and then save their work in `finally` blocks. So the node stops only
+after the other cancelled tasks have ended, and not while the task that started it goes on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import sys
+from collections.abc import Coroutine
+from typing import Any, Protocol
+
+from peerupgrade.adapters.threads import wait_done
+
+_CLOSE_S = 5.0  # for the connections and an embedded store, after the stop itself
+_TASK_NAME = "peerupgrade-stop-at-end"
+
+
+class _Stop(Protocol):
+    def __call__(self, *, has_failed: bool) -> Coroutine[Any, Any, None]: ...
+
+
+class _Dismissal(asyncio.Future[None]):
+    """A future that remembers which task has cancelled it."""
+
+    cancelled_by: asyncio.Task[Any] | None = None
+
+    def cancel(self, msg: Any = None) -> bool:
+        self.cancelled_by = asyncio.current_task(self.get_loop())
+        return super().cancel(msg)
+
+
+class StopAtEnd:
+    """Stops a node when its event loop or its process ends, unless `dismiss` is called first."""
+
+    def __init__(self, stop: _Stop, timeout_s: float) -> None:
+        self._stop, self._timeout_s = stop, timeout_s
+        self._loop, self._owner = asyncio.get_running_loop(), asyncio.current_task()
+        self._is_dismissed = False
+        self._watch()
+        atexit.register(self._at_exit)
+
+    def disown(self) -> None:
+        """Keep a forked process from stopping its parent's node at its exit.
+
+        The exit handler stays registered, and so keeps the inherited run from being collected.
+        Closing its sockets here would remove them from the selector that both processes share.
+        """
+        self._is_dismissed = True
+
+    async def dismiss(self) -> None:
+        """Cancel the automatic stop, because the node is being stopped."""
+        self._is_dismissed = True
+        atexit.unregister(self._at_exit)
+        if not self._dismissal.done():
+            self._dismissal.set_result(None)
+            await asyncio.wait([self._task])
+
+    def _watch(self) -> None:
+        self._dismissal = _Dismissal(loop=self._loop)
+        self._task = self._loop.create_task(self._watch_loop(), name=_TASK_NAME)
+
+    async def _watch_loop(self) -> None:
+        try:
+            await self._dismissal
+        except asyncio.CancelledError:
+            await self._wait_for_cancelled_tasks()  # mutant: last write
+            owner = self._owner
+            if self._is_dismissed:
+                raise
+            if owner is None or owner.done():
+                # A task that has ended has a stack only if it has failed. Asking for its exception
+                # would keep asyncio from logging it.
+                has_failed = bool(owner and not owner.cancelled() and owner.get_stack())
+                await self._stop(has_failed=has_failed)
+            else:  # this task must end, because the program may be waiting for that
+                self._watch()
+            raise
+
+    async def _wait_for_cancelled_tasks(self) -> None:
+        # The task that cancels, and those of other nodes, may in turn be waiting for this one.
+        others = asyncio.all_tasks() - {self._dismissal.cancelled_by}
+        ending = [task for task in others if task.cancelling()]
+        if ending := [task for task in ending if task.get_name() != _TASK_NAME]:
+            await asyncio.wait(ending, timeout=self._timeout_s)
+
+    def _at_exit(self) -> None:
+        loop = self._loop
+        if self._is_dismissed or loop.is_closed():
+            return
+        # An interactive shell keeps its last error, too, although it has gone on after it.
+        has_failed = isinstance(getattr(sys, "last_value", None), Exception)
+        stopping = self._stop(has_failed=has_failed and not hasattr(sys, "ps1"))
+        if loop.is_running():  # a blocked loop must not keep the process from ending
+            wait_done(asyncio.run_coroutine_threadsafe(stopping, loop), self._timeout_s + _CLOSE_S)
+        else:
+            loop.run_until_complete(stopping)
