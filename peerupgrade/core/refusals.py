@@ -221,9 +221,9 @@ def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
         place, ours, theirs = difference
         why = f"version {place} of its version_list is {ours}, the cluster's is {theirs}"
         hint += (
-            f". The same holds for changes: list {theirs} before {ours}. But if {theirs} was"
-            " reverted before it became active, deploy that revert on its own first, because the"
-            " cluster forgets the name once no member has it"
+            f". The same holds for changes: list {theirs} before {ours}. But to revert {theirs}"
+            " while it is not active, first deploy a list that ends before it, because the cluster"
+            " forgets a name only when no member has it; peerupgrade hold gives you time for that"
         )
     if have_nothing_in_common(own, cluster):
         why, hint = f"{why}, and the lists have no name in common", f"{_OWN_CLUSTER} {hint}"

@@ -80,3 +80,9 @@ def test_a_plan_knows_the_bake_time_of_the_settings():
     baking = plan(member("a", bake_ms=600_000))
     assert not any("no bake time" in warning for warning in baking.warnings)
     assert baking.lasts_s == 600
+
+
+def test_an_older_snapshot_does_not_make_a_container_look_gone():
+    deploy = view(container("a", "1.0", 20_000), container("b", "2.0"), rollout=None)
+    (blocker,) = with_lease_evidence(find_blockers(deploy, NOW_MS), deploy, NOW_MS + 6000)
+    assert "stopped renewing" not in blocker.evidence

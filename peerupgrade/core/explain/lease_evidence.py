@@ -21,25 +21,25 @@ def with_lease_evidence(
     for blocker in blockers:
         member = snapshot.members.get(blocker.subject)
         if member and member.ephemeral and member.membership is not MembershipState.AWAY:
-            shown.append(_for_container(blocker, member, now_ms))
+            shown.append(_for_container(blocker, member, snapshot, now_ms))
         elif member is None or not member.lease_ms or not blocker.code.has(_ABOUT_MEMBER):
             shown.append(blocker)
         elif member.membership is MembershipState.AWAY and member.has_lease_ended(now_ms):
             shown.append(_with_ended_lease(blocker, member, now_ms))
-        elif blocker.code.has(Trait.MEMBER) and _is_late(member, now_ms):
+        elif blocker.code.has(Trait.MEMBER) and _is_late(member, snapshot):
             shown.append(_with_late_renewal(blocker, member, now_ms))
         else:
             shown.append(blocker)
     return shown
 
 
-def _for_container(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
+def _for_container(blocker: Blocker, member: Member, snapshot: Snapshot, now_ms: int) -> Blocker:
     """Adapt a blocker to an ephemeral node, which operators neither start nor exclude.
 
     If its container is gone, the cluster forgets it. If it runs, it would only join again.
     """
     blocker = replace(blocker, may_be_gone=False)
-    if blocker.code.has(Trait.MEMBER) and _is_late(member, now_ms):
+    if blocker.code.has(Trait.MEMBER) and _is_late(member, snapshot):
         action = "wait: the cluster forgets the container after its lease has ended"
         return replace(_with_late_renewal(blocker, member, now_ms), action=action, is_passing=True)
     if blocker.code.has(Trait.UNRESPONSIVE):
@@ -76,11 +76,12 @@ def _with_late_renewal(blocker: Blocker, member: Member, now_ms: int) -> Blocker
     )
 
 
-def _is_late(member: Member, now_ms: int) -> bool:
+def _is_late(member: Member, snapshot: Snapshot) -> bool:
     """True if a member is late in renewing its lease, because less than half of it is left.
 
     A member normally renews when a third of the lease has passed. A member that is out of service
     (away) is never late.
     """
-    left_ms = member.lease_until_ms - now_ms
+    # Renewals are not broadcast, so the time since the snapshot was read proves nothing.
+    left_ms = member.lease_until_ms - snapshot.now_ms
     return member.membership is not MembershipState.AWAY and left_ms < member.lease_ms / 2

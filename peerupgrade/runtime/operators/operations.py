@@ -627,7 +627,10 @@ def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
             corrected.append(blocker)
         elif snapshot.members:
             action = f"if no node runs, start one; otherwise {blocker.action}"
-            corrected.append(replace(blocker, action=action))
+            evidence = blocker.evidence
+            if all(member.has_lease_ended(snapshot.now_ms) for member in snapshot.members.values()):
+                evidence = "there is no master, and the leases of all members have ended"
+            corrected.append(replace(blocker, evidence=evidence, action=action))
     return corrected
 
 
