@@ -17,6 +17,7 @@ from random import Random
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.model.checks import Check
 from peerupgrade.sim.faults import (
+    CRASH_LOOP,
     CUT_OFF,
     FAULTS,
     FIRST_FAULTS,
@@ -52,6 +53,7 @@ _PLATFORM_FAULTS = re.compile(
     "|release skip|left and|master res|hold|excluded by|downgraded|older release"
 )
 _PUTS_BACK = 0.5  # share of platforms that roll back during a bake time
+_CRASH_LOOP_S = (18.0, 28.0)  # on the other platforms, a crash loop begins in this period
 _PUT_BACK_S = (14.0, 22.0, 30.0)
 
 # Among all faults a rollout rarely gets as far as a takeover. So these seeds have only those faults
@@ -182,7 +184,7 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
     if _is_platform(seed):
         kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
         if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:
-            return kept
+            return kept + _at_times(CRASH_LOOP, (rng.uniform(*_CRASH_LOOP_S),), len(plan), rng)
         return kept + _at_times(PUT_BACK_IN_BAKE, _PUT_BACK_S, len(plan), rng)
     if _is_about_takeovers(seed):
         kept = [

@@ -13,6 +13,7 @@ from peerupgrade.sim.checks.judging import ViolationError
 from peerupgrade.sim.remedies import current_blockers, help_out
 from peerupgrade.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
 from peerupgrade.sim.shrink import shortest_failure
+from peerupgrade.sim.way_back import WayBack
 from peerupgrade.sim.world import World
 
 HEAL_S = 60.0
@@ -79,12 +80,14 @@ def run_seed(
     expected = min(config.bootstrap_expect, started)
     config = replace(config, bootstrap_expect=expected, partitions=partitions or config.partitions)
     checker = Checker()
-    world = World(config, child(seed, "world"), checker.observe, tracing=tracing)
+    way_back = WayBack(checker)
+    world = World(config, child(seed, "world"), way_back.observe, tracing=tracing)
     director = Director(world, plan)
     outcome = SeedResult(seed)
     try:
         director.play()
         outcome.problem = _converge(world)
+        way_back.check(config, child(seed, "way back"))
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too

@@ -27,7 +27,8 @@ from peerupgrade.core.messages.requests import (
     SetHold,
 )
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, Probation
+from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from tests.contract.stage import (
     HOUR_MS,
@@ -120,7 +121,7 @@ class TestScheme:
 
     @pytest.mark.asyncio
     async def test_is_compared_when_a_memory_is_brought_back(self, stage):
-        memory = ClusterRecord("g", 4, 2, scheme="list\na\nb\n", **acting(V1))
+        memory = ClusterRecord("g", 4, 2, scheme="list\na\nb\n", **acting(last_listed("list\na\n")))
         await told(stage, attach(stage, memory=memory), Refused, "other_scheme")
         longer = "list\na\nb\nc\n"
         await told(stage, attach(stage, memory=memory, scheme=longer), Attached)
@@ -247,7 +248,11 @@ class TestAdmit:
     @pytest.mark.parametrize(
         ("record", "request_", "rule"),
         [
-            ({"floor": V2}, admit("b", "b1", V1), "installed_below_floor"),
+            (
+                {"floor": V2, "probation": Probation(V2, 1)},
+                admit("b", "b1", V1),
+                "installed_below_floor",
+            ),
             ({"acting": V2, "floor": V2}, admit("b", "b1", V2, V2), "lowest_above_data"),
             ({}, admit("b", "b1", V2, V11), "lowest_above_acting"),
         ],

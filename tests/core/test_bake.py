@@ -2,14 +2,18 @@
 
 import pytest
 
+from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.reports import reported_health
-from peerupgrade.core.model.member import Health, HealthState, MembershipState
-from peerupgrade.core.model.record import Bake
+from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState
+from peerupgrade.core.model.record import Bake, LevelBake
+from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
+from peerupgrade.core.rollout.timing import is_baking
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
@@ -93,3 +97,70 @@ def test_below_level_4_a_member_holds_the_version_until_a_newer_master_has_baked
     over = replace(BAKE, is_over=True)
     for known in (record("1.0", level=4), record("2.0"), record("1.0", level=3, bake=over)):
         assert reported_health(config, None, known) is None
+
+
+TWO = replace(BAKE, later=((V("3.0"), BEGAN_MS + 5),))
+
+
+def test_each_version_has_its_own_time():
+    newer = member("a", "3.0", bake_ms=BAKE_MS)
+    assert decide(BEGAN_MS + 5, newer, bake=BAKE, level=4)[1].record.bake == TWO
+    _, raising = decide(ENDS_MS, newer, bake=TWO, level=4)
+    raised = next_decision(raising, ENDS_MS, MasterKnowledge()).record
+    assert (raised.acting, raised.bake) == (V("2.0"), Bake(V("3.0"), BEGAN_MS + 5, ENDS_MS + 5))
+    assert decide(ENDS_MS + 5, newer, bake=TWO, level=4)[1].record.floor == V("3.0")
+
+
+def test_a_rollback_of_the_newest_version_costs_only_its_own_time():
+    assert decide(BEGAN_MS + 9, new(), bake=TWO, level=4)[1].record.bake == BAKE
+
+
+@pytest.mark.parametrize(("level", "steps"), [(3, {}), (4, {"before_command": (V("3.0"),)})])
+def test_the_time_starts_over_where_no_version_can_be_activated_alone(level, steps):
+    newer = member("a", "3.0", bake_ms=BAKE_MS, steps=steps)
+    after = decide(ENDS_MS, newer, bake=BAKE, level=level)[1].record
+    assert (after.floor, after.bake) == (V("1.0"), Bake(V("3.0"), ENDS_MS, ENDS_MS + BAKE_MS))
+
+
+def after_two_crashes(bake, joined_ms):
+    crashes = (Crash("x", V("2.0"), 1, 2, 3), Crash("y", V("2.0"), joined_ms, ENDS_MS, ENDS_MS))
+    state = snapshot(record("1.0", bake=bake), new(), crashes=crashes)
+    return next_decision(state, ENDS_MS, MasterKnowledge()).record.bake
+
+
+def test_a_member_that_has_outlived_a_bake_time_is_no_part_of_a_crash_loop():
+    assert after_two_crashes(BAKE, BEGAN_MS).is_over
+    assert not after_two_crashes(BAKE, BEGAN_MS + 1).is_over
+
+
+def test_an_operator_overrules_a_crash_loop():
+    ended = end_bake(snapshot(record("1.0", bake=BAKE), new()), EndBake("ann")).bake
+    assert after_two_crashes(ended, BEGAN_MS + 1).is_over
+
+
+def test_a_protocol_level_waits_for_it():
+    updated, waiting = member("a", bake_ms=BAKE_MS, highest_level=4), LevelBake(4, BEGAN_MS)
+    _, state = decide(BEGAN_MS, updated, level=2)
+    assert (state.record.level, state.record.level_bake) == (2, waiting)
+    assert next_deadline_ms(state, BEGAN_MS, 0) == ENDS_MS
+    ended = end_bake(state, EndBake("ann")).level_bake
+    for now_ms, bake in ((ENDS_MS, waiting), (BEGAN_MS, ended)):
+        after = decide(now_ms, updated, level=2, level_bake=bake)[1].record
+        assert (after.level, after.level_bake) == (4, None)
+    older = member("b", highest_level=2)
+    assert decide(ENDS_MS, updated, older, level=2, level_bake=waiting)[0] == ["bake void"]
+
+
+@pytest.mark.parametrize(
+    ("of_members", "of_rollout"), [(BAKE_MS, 0), (0, BAKE_MS), (BAKE_MS, 5), (5, BAKE_MS)]
+)
+def test_a_rollout_has_one_bake_time_whoever_asks_for_it(of_members, of_rollout):
+    rollout = Rollout("1.1", V("2.0"), "ann", "", BEGAN_MS, strategy=Strategy(bake_ms=of_rollout))
+    _, state = decide(BEGAN_MS, new(bake_ms=of_members), rollout=rollout)
+    assert is_baking(state, BEGAN_MS)
+    (told,) = (one for one in find_blockers(state, BEGAN_MS) if one.code.startswith("bak"))
+    assert "900 s" in told.evidence
+    assert told.remedy.endswith("peerupgrade bake end")
+    request = end_bake(state, EndBake("ann"))
+    kinds, state = decide(BEGAN_MS, state.members["a"], bake=request.bake, rollout=request.rollout)
+    assert (kinds, is_baking(state, BEGAN_MS)) == ([DecisionKind.FLOOR], False)

@@ -34,6 +34,7 @@ from peerupgrade.core.messages.replies import Admitted, Attached, Conflict, Fail
 from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Leave
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.record import Probation
 from peerupgrade.reference_model.store import StoreState
 from peerupgrade.wire.frames import Frames
 from tests.core.bench import Bench
@@ -584,9 +585,9 @@ def test_software_replaced_during_an_admission_is_admitted_again(answered):
     assert bench.operated[-1] == "2.0"
 
 
-def test_a_new_node_below_the_floor_is_refused():
+def test_a_new_node_below_the_floor_is_refused_in_a_probation():
     store = formed()
-    store.record = replace(store.record, floor=V("2.0"))
+    store.record = replace(store.record, floor=V("2.0"), probation=Probation(V("2.0"), 1))
     bench = Bench(store).start().settle()
     assert bench.membership.refusal.rule == "installed_below_floor"
     assert "a" not in store.members

@@ -440,7 +440,7 @@ ENTRIES = [
     (record(), "1.0", "1.0", "", SERVING, SERVING),
     (record(), "3.0", "0", "", SERVING, SERVING),
     (record(), "0.9", "0", "installed_below_acting", None, STANDBY),
-    (RAISING, "1.5", "1.0", "installed_below_floor", None, STANDBY),
+    (RAISING, "1.5", "1.0", "installed_below_floor", STANDBY, STANDBY),
     (RAISING, "0.9", "0", "installed_below_acting", None, STANDBY),
     (RAISING, "2.0", "1.0", "", SERVING, SERVING),
     (record(), "3.0", "2.0", "lowest_above_acting", None, STANDBY),

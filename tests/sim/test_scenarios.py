@@ -127,13 +127,14 @@ def test_a_node_that_registers_below_the_acting_version_is_on_standby():
     assert ("suspended", "c") in scene.awaited()
 
 
-def test_a_node_below_the_admission_floor_does_not_join():
+def test_a_node_below_the_admission_floor_serves_only_once_the_raise_is_withdrawn():
     scene = upgraded(last=RAISED)
     scene.start("d", "1.0")
     scene.run(without=RAISED)
-    assert scene.node("d").membership.refusal.rule == "installed_below_floor"
+    assert scene.node("d").membership.rule == "installed_below_floor"
+    assert scene.operates("d") is None
     scene.run()
-    assert scene.acting == "2.0"
+    assert (scene.acting, str(scene.record.floor), scene.operates("d")) == ("1.0", "1.0", "1.0")
 
 
 def test_two_raises_in_a_row_wait_for_the_slow_node():

@@ -1,4 +1,4 @@
-"""Tells operators about a release that keeps being refused, which is no member and so not listed."""
+"""Tells operators about a release that is being refused, and so is in no list of members."""
 
 from __future__ import annotations
 

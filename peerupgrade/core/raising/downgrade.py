@@ -92,7 +92,7 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
     is_deserted = _is_deserted(snapshot)  # mutant: R61
     return [
         *_activity_obstacles(snapshot, record, is_deserted=is_deserted),
-        *_member_obstacles(snapshot, target),
+        *_member_obstacles(snapshot, target, is_deserted=is_deserted),
         *_document_obstacles(snapshot, target),
         *_hook_obstacles(snapshot, target, is_deserted=is_deserted),
         *_forgotten_migration(snapshot),
@@ -167,8 +167,12 @@ def _follows_aborted_downgrade(record: ClusterRecord) -> bool:
     return last is not None and last.kind is RolloutKind.DOWNGRADE and last.version == record.acting
 
 
-def _member_obstacles(snapshot: Snapshot, target: Version) -> Iterator[Obstacle]:
+def _member_obstacles(
+    snapshot: Snapshot, target: Version, *, is_deserted: bool
+) -> Iterator[Obstacle]:
     for member in sorted(snapshot.members.values(), key=lambda member: natural_key(member.id)):
+        if is_deserted and member.has_lease_ended(snapshot.now_ms):
+            continue  # no master is left to exclude it, and it needs a new admission to serve
         if member.lowest > target:
             yield Obstacle(
                 Rule.LOWEST_ABOVE_TARGET,

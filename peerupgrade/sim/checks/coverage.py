@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from peerupgrade.core.messages.replies import NotMember, Refused, Reply
+from peerupgrade.core.messages.replies import Admitted, NotMember, Refused, Reply
 from peerupgrade.core.messages.requests import Admit, Request
 from peerupgrade.core.model.rules import Rule
 
@@ -125,6 +125,13 @@ INVARIANTS: Mapping[str, str] = {
     "S44 live members are not blamed": (
         "A rollout pauses or rolls back for an unreachable member that reaches the store."
     ),
+    "S45 crash loops do not pass": (
+        "The acting version rises to a release whose containers have just crashed in succession."
+    ),
+    "S46 the way back is open": (
+        "Nothing has used the new version, and the previous release does not serve after the one"
+        " command that its refusal names."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.
@@ -158,6 +165,8 @@ class Coverage:
         match reply:
             case Refused(rule=rule) if rule in _BY_RULE:
                 self.note(_BY_RULE[rule])
+            case Admitted(rule=Rule.INSTALLED_BELOW_FLOOR):
+                self.note("S14")
             case NotMember(tombstone=tombstone) if tombstone is not None:
                 self.note("S8")
             case _:

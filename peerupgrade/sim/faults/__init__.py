@@ -104,6 +104,7 @@ LATER_FAULTS: Mapping[str, Fault] = {
 # These are never drawn: `seed_plan` puts them into the seeds in which they can happen.
 GIVEN_UP = "takeover given up"
 PUT_BACK_IN_BAKE = "put back during the bake time"
+CRASH_LOOP = "container crashes in a loop"
 SLOW_ROLLOUT = "slow rollout started"
 LOST, CUT_OFF = "machine lost for long", "node cut from the store for long"
 _LONG_S = (10.0, 25.0)
@@ -113,6 +114,7 @@ FAULTS: Mapping[str, Fault] = {
     **LATER_FAULTS,
     GIVEN_UP: operator_faults.give_up_a_takeover,
     PUT_BACK_IN_BAKE: operator_faults.put_back_while_baking,
+    CRASH_LOOP: node_faults.crash_in_a_loop,
     SLOW_ROLLOUT: operator_faults.roll_out_slowly,
     LOST: partial(node_faults.kill, for_s=_LONG_S),
     CUT_OFF: partial(network_faults.cut, flags=("requests_cut", "answers_cut"), for_s=_LONG_S),

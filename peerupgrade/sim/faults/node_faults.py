@@ -193,3 +193,14 @@ def _start_namesake(fault: Injection, machine: Machine) -> None:
     machine.place = f"{machine.name}*{len(fault.world.machines)}"
     fault.world.machines[machine.place] = machine
     fault.world.start(machine)
+
+
+def crash_in_a_loop(fault: Injection) -> bool:
+    """Kill a node with the newest release soon after each of several starts."""
+    machine = max(fault.world.machines.values(), key=lambda other: other.version, default=None)
+    if machine is None:
+        return False
+    life_s = fault.rng.uniform(0.6, 2.5)
+    for number in range(fault.rng.randint(3, 7)):
+        fault.world.agenda.after(number * life_s, lambda: fault.restart(machine, 0.1, 0.3))
+    return True
