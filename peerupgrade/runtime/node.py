@@ -144,7 +144,8 @@ class Node(OldNode):
         """Report that the application has started, so that the acting version may rise again.
 
         After a call of `expect_startup`, the node holds the acting version back until this report,
-        until the application calls `wait_settled` or `wait_migrated`, or for at most 20 seconds.
+        or until the application calls `wait_settled` or `wait_migrated`. Once no older member is
+        left, it does so only for the first 20 seconds of the startup.
         """
         if (startup := self._process.run.startup) is not None:
             startup.has_succeeded = True

@@ -211,5 +211,8 @@ def store_clock_ms() -> int:
 class _LoopClock:
     """A node's clock that reads the time of the event loop, which may be virtual."""
 
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()  # other threads read the clock, too
+
     def now_s(self) -> float:
-        return asyncio.get_running_loop().time()
+        return self._loop.time()

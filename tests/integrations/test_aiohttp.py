@@ -7,7 +7,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 import peerupgrade
+from peerupgrade import Node, Settings
 from peerupgrade.integrations.aiohttp import NODE, add_node
+from peerupgrade.testing import Cluster
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
@@ -105,3 +107,21 @@ async def test_unguarded_paths_are_those_of_the_application(cluster, prefixes):
         for path in ("/events", "/others"):
             assert (await client.get("".join(reversed(prefixes)) + path)).status == 200
     assert found == [0, 1]
+
+
+async def test_a_failed_startup_raises_no_version():
+    async def fail(_app):
+        await asyncio.sleep(0.5)
+        raise OSError("no database")
+
+    cluster, app = Cluster(), web.Application()
+    await cluster.start("old", "1.0")
+    await cluster.stop("old", leave=True)
+    node = Node(Settings(name="new", installed="2.0", listen=""), connect=cluster.connect)
+    add_node(app, node)
+    app.on_startup.append(fail)
+    runner = web.AppRunner(app)
+    with pytest.raises(OSError, match="no database"):
+        await runner.setup()
+    await runner.cleanup()
+    assert (node.acting, node.is_running) == ("1.0", False)

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -187,4 +188,36 @@ def test_an_application_that_fails_to_start_takes_the_node_along(program):
 
     with pytest.raises(OSError, match="no disk"), TestClient(NodeMiddleware(fail, app.node)):
         pass
-    assert not app.node._is_running
+    assert not app.node.is_running
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_the_version_rises_only_after_a_successful_startup(cluster, fails):
+    await cluster.start("old", "1.0")
+    await cluster.stop("old", leave=True)
+    settings = peerupgrade.Settings(name="new", installed="2.0", listen="")
+    node, sent = peerupgrade.Node(settings, connect=cluster.connect), asyncio.Queue()
+
+    async def app(scope, receive, send):
+        await receive()
+        for _ in range(10):
+            assert (node.acting, node.is_active("2.0")) == ("1.0", False)
+            await asyncio.sleep(1)
+        if fails:
+            raise OSError("no database")
+        await send({"type": "lifespan.startup.complete"})
+        await asyncio.sleep(1)
+
+    receive = partial(asyncio.sleep, 0, {"type": "lifespan.startup"})
+    with pytest.raises(OSError, match="no database") if fails else nullcontext():
+        await NodeMiddleware(app, node)({"type": "lifespan"}, receive, sent.put)
+    assert (node.acting, sent.qsize()) == (("1.0", 0) if fails else ("2.0", 1))
+
+
+def test_a_node_that_an_import_has_started_in_a_thread_is_used_as_it_is(program):
+    app = program("fastapi_app")
+    app.node.start_in_thread()
+    with TestClient(app.app) as client:
+        assert client.put("/notes/monday?text=milk").status_code == 200
+    assert app.node.is_running
+    app.node.stop_thread()

@@ -32,7 +32,9 @@ def surroundings(tmp_path, monkeypatch):
 @pytest.mark.asyncio
 @pytest.mark.parametrize("server", ["gunicorn", pytest.param("uvicorn", marks=pytest.mark.trial)])
 async def test_workers_come_and_go_with_their_parent(tmp_path, server):
-    settings = peerupgrade.Settings(name="observer", installed="2.0", quarantine_s=0)
+    settings = peerupgrade.Settings(
+        name="observer", cluster="shop", installed="2.0", quarantine_s=0
+    )
     async with peerupgrade.Node(settings) as observer:
 
         async def workers():

@@ -8,6 +8,7 @@ import asyncio
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import sys
@@ -82,7 +83,7 @@ class Server:
 GUNICORN = "gunicorn wsgi_site --bind 127.0.0.1:{port} --workers 2 --worker-class"
 UWSGI = (
     "uwsgi --module wsgi_site --http-socket 127.0.0.1:{port} --virtualenv {prefix} --master"
-    " --processes 2 --die-on-term --need-app"
+    " --processes 2 --need-app --hook-master-start 'unix_signal:15 gracefully_kill_them_all'"
 )
 CELERY = "celery --app celery_tasks worker --concurrency 2 --without-mingle --pool"
 SERVERS = [
@@ -144,7 +145,8 @@ async def run(server, home, store, broker):
     variables |= {"PEERUPGRADE_STORE": store, "REDIS_URL": broker, "HOME": str(home)}
     port = free_port()
     program, *words = (
-        word.format(port=port, broker=broker, prefix=sys.prefix) for word in server.command.split()
+        word.format(port=port, broker=broker, prefix=sys.prefix)
+        for word in shlex.split(server.command)
     )
     process = await asyncio.create_subprocess_exec(
         BIN / program, *words, cwd=home, env=os.environ | variables, stdin=PIPE, process_group=0
@@ -199,10 +201,12 @@ async def test_start_raise_outage_and_stop(server, store, tmp_path):
             await app.all_answer("query", 150)
 
         link.refuse()
-        assert (await app.ask("note"))[1] == "UnavailableError"
+        # Each job of RQ is a new process, which cannot even join now.
+        failure = "StaleVersionError" if server.name == "RQ" else "UnavailableError"
+        assert (await app.ask("note"))[1] == failure
         await app.all_answer("gates", ["note-titles"])
         link.heal()
-        await app.all_answer("note", "milk", after="UnavailableError")
+        await app.all_answer("note", "milk", after=failure)
 
         await previous.stop()
         await app.all_answer("gates", ["note-titles", "cents"], after=["note-titles"])

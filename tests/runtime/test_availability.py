@@ -26,7 +26,7 @@ async def starting(cluster):
 async def test_a_node_counts_once_its_application_has_started(cluster):
     node = await starting(cluster)
     assert not node.is_active("2.0")
-    await cluster.advance(minutes=5)
+    await cluster.advance(seconds=15)
     assert str(cluster.store.state.record.floor) == "1.0"
     (blocker,) = (await node.operations.report()).blockers
     assert "has not finished its startup" in blocker.evidence
@@ -39,11 +39,12 @@ async def test_a_startup_that_waits_for_its_version_does_not_hang(cluster):
     await (await starting(cluster)).wait_settled("2.0", timeout_s=60)
 
 
-async def test_a_startup_that_polls_its_gate_does_not_hang(cluster):
+async def test_a_startup_that_polls_its_gate_does_not_hang(cluster, caplog):
     node = await starting(cluster)
     async with asyncio.timeout(60):
         while not node.is_active("2.0"):
             await asyncio.sleep(0.1)
+    assert "node.startup_done()" in caplog.text
 
 
 async def test_a_startup_that_waits_for_its_callback_does_not_hang(cluster):
@@ -159,6 +160,7 @@ async def test_a_worker_with_a_lease_outwaits_an_outage_instead_of_ending_its_se
 
 
 async def test_a_rollout_waits_for_the_startup_of_an_application(cluster):
+    await cluster.start("b", "1.0")  # the master, which is upgraded last
     (await cluster.start("a", "1.0", peerupgrade.Node.expect_startup)).startup_done()
     await cluster.advance(seconds=1)
     old = cluster.nodes["a"]
@@ -166,9 +168,10 @@ async def test_a_rollout_waits_for_the_startup_of_an_application(cluster):
     await cluster.advance(seconds=10)
     new = await cluster.install("a", "2.0")
     await cluster.advance(minutes=2)
-    assert cluster.store.state.record.rollout is not None
+    assert cluster.nodes["b"].operating == "1.0"
     new.startup_done()
-    await new.wait_settled("2.0", timeout_s=600)
+    await cluster.advance(minutes=2)
+    assert cluster.nodes["b"].operating is None, "its turn has begun"
 
 
 def test_a_node_leaves_when_its_event_loop_ends(cluster):

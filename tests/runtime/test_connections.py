@@ -81,7 +81,7 @@ async def test_a_cluster_moves_on_purpose_without_its_data(tmp_path, operate):
     ):
         for name in ("a", "b"):
             assert await operate(old.url, name=name, on_stop="stay") == "1.0"
-        assert await operate(new.url, moved_from=old.url, installed="2.0") == "1.0"
+        assert await operate(new.url, moved_from=old.url, installed="2.0", bake_s=600) == "1.0"
         assert await operate(new.url, name="b") == "1.0"  # the cluster is there now
         assert await operate(new.url) == "1.0"
         assert await operate(moved_from=new.url) == "1.0"  # to the shared server
@@ -98,7 +98,7 @@ async def test_the_data_may_move_and_be_lost(tmp_path, operate):
         assert await operate(server.url) == "1.0"
         async with Redis.from_url(server.url) as client:
             await client.flushall()
-        assert await operate(server.url, installed="2.0") == "1.0"  # restored by the node
+        assert await operate(server.url, installed="2.0", bake_s=600) == "1.0"  # restored
 
 
 @pytest.mark.asyncio

@@ -151,7 +151,9 @@ async def test_a_node_says_the_acting_version_before_it_has_saved_it(tmp_path, s
 @pytest.mark.asyncio
 async def test_the_error_that_ended_a_node_is_kept_if_it_is_stopped_afterwards(monkeypatch):
     waiters = Waiters()
-    conditions = NodeConditions(None, None, waiters, None, "")
+    conditions = NodeConditions(
+        None, None, waiters, None, peerupgrade.Settings(name="a", installed="1")
+    )
     excluded = peerupgrade.RefusedError("excluded")
     errors = iter([None, excluded])  # and none once it is being stopped
     monkeypatch.setattr(conditions, "_error", lambda: next(errors, None))

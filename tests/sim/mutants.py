@@ -3,6 +3,7 @@
 `tags` finds their statements in the package; `mutation` runs and judges them.
 """
 
+from tests.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.sim.tags import Mutant
 
 MUTANTS = [
@@ -578,3 +579,4 @@ MUTANTS = [
     Mutant("heartbeat", "an older heartbeat replaces a newer one", "new != known"),
     Mutant("R10g", "gossip takes an older record for a newer one", "record"),
 ]
+MUTANTS += RUNTIME_MUTANTS

@@ -17,6 +17,7 @@ from multiprocessing import get_context
 from pathlib import Path
 
 from tests.sim.mutants import MUTANTS
+from tests.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.sim.tags import ROOT, mutated
 
 _NOTICED = Path(__file__).with_name("noticed.json")
@@ -25,6 +26,7 @@ _SCENARIOS = (
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness"),
 )
+_OF_RUNTIME = ("integrations/test_asgi.py", "integrations/test_aiohttp.py", "runtime")
 _NOT_NEEDED = ("cacheprovider", "schemathesis", "anyio", "valkey")
 
 
@@ -77,7 +79,11 @@ def noticing_test(rule, known=""):
     sim, core = ROOT / "tests" / "sim", ROOT / "tests" / "core"
     of_module = [path for path in core.glob("test_*.py") if f"{mutant.module} " in path.read_text()]
     scenarios = [sim / f"test_{name}.py" for name in _SCENARIOS]
-    for tests in ([known] if known else [], of_module, [core], scenarios):
+    others = [of_module, [core], scenarios]
+    if mutant in RUNTIME_MUTANTS:
+        others = [[ROOT / "tests" / name for name in _OF_RUNTIME]]
+        os.environ.setdefault("TESTS_WAIT_S", "20")
+    for tests in ([known] if known else [], *others):
         if tests and (name := _first_failure(tests)):
             return name
     return ""

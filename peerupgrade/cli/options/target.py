@@ -228,7 +228,7 @@ def _match(running: list[Running], target: AskedNode) -> Running:
         names = ", ".join(f"{node.name} of {node.cluster}" for node in running)
         raise NotFoundError(
             f"no such node runs on this machine: none is in {directory_of_nodes()}",
-            hint=f"running here: {names}. {_SESSION_HINT}",
+            hint=f"running here: {names}. {_SERVE_HINT} {_SESSION_HINT}",
         )
     clusters = sort_naturally({node.cluster for node in matching})
     if len(clusters) > 1:

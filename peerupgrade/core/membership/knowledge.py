@@ -206,9 +206,9 @@ class Knowledge:
         A server ends if one of its workers fails to start. So a worker keeps trying, unless its
         disk shows that this is its first start.
         """
-        may_be_successor = self.config.ephemeral or self.persisted_state.record is not None
-        is_told = self.peer_record is not None
-        return self.is_patient or is_told or (self.config.is_worker and may_be_successor)
+        if self.config.ephemeral:
+            return self.is_patient or self.config.is_worker
+        return self.is_patient or bool(self.config.linger_ms and self.persisted_state.record)
 
     @property
     def _confirmed_release(self) -> Version | None:

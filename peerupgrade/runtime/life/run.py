@@ -182,7 +182,8 @@ class Run:
         declared, driver, transport = self._declared, started.driver, started.ports.transport
         driver.start()
         if self.startup is not None:
-            driver.tasks.keep(partial(self.startup.limit, started.core.membership, started.waiters))
+            watched = started.core.membership, started.waiters, started.ports.store
+            driver.tasks.keep(partial(self.startup.limit, *watched))
         for wanted in declared.role.receivers:
             driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
         if transport is not None:
@@ -280,7 +281,7 @@ class Run:
     def _publish(self, started: Started) -> None:
         """Bring up to date what other threads and forked processes know of the node."""
         standing = standing_of(started.core.membership)
-        if started.driver.failure is not None:
+        if self.state is State.FAILED:
             standing = standing.ended(masked(f"it has failed ({started.driver.failure})"))
         elif self.state is State.STOPPED:
             standing = standing.ended("it has stopped")
