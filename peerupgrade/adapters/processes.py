@@ -8,10 +8,12 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
+from functools import cache
+from importlib.util import module_from_spec
 from pathlib import Path
 from typing import Any
 
-from peerupgrade.adapters.threads import unpatched
+from peerupgrade.adapters.threads import has_green_threads
 
 
 def die_with_parent(
@@ -45,5 +47,16 @@ def die_with_parent(
 
 def start_process(command: Sequence[str | Path], **options: Any) -> subprocess.Popen[bytes]:
     """Do what `subprocess.Popen` does, in any thread; gevent's own works only in the main one."""
-    process: subprocess.Popen[bytes] = unpatched("subprocess", "Popen")(command, **options)
+    module = _plain_subprocess() if has_green_threads() else subprocess
+    process: subprocess.Popen[bytes] = module.Popen(command, **options)
     return process
+
+
+@cache
+def _plain_subprocess() -> Any:
+    """Load `subprocess` once more. gevent removes what the original `Popen` needs from it."""
+    spec: Any = subprocess.__spec__
+    module: Any = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    module.TimeoutExpired = subprocess.TimeoutExpired
+    return module

@@ -63,7 +63,7 @@ class ThreadPerCall(ThreadPoolExecutor):
     """An executor without a pool. It has this base class because asyncio accepts no other."""
 
     def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
-        """Call a function in a new thread, or in this one if no thread can be started."""
+        """Begin a call. It is made in this thread only if no other can be started."""
         future = Future[_T]()
         future.set_running_or_notify_cancel()
 
@@ -73,11 +73,14 @@ class ThreadPerCall(ThreadPoolExecutor):
             except BaseException as error:  # noqa: BLE001 - whoever waits raises it
                 future.set_exception(error)
 
+        self._begin(work)
+        return future
+
+    def _begin(self, work: Callable[[], None]) -> None:
         try:
             start_thread("peerupgrade-call", work)
         except RuntimeError:
             work()
-        return future
 
 
 def in_thread(function: Callable[..., _T], *args: object) -> asyncio.Future[_T]:

@@ -192,11 +192,13 @@ async def test_a_node_can_look_up_its_store_and_leave_in_an_exit_handler(tmp_pat
 
 UNDER_GEVENT = """
 from gevent import monkey; monkey.patch_all()
-import asyncio, gevent, peerupgrade, urllib.request
+import asyncio, gevent, peerupgrade, subprocess, urllib.request
 node = peerupgrade.Node(peerupgrade.Settings(name="a", installed="1.0"))
 notes = node.collection("notes")
 notes.format("1.0")
 loops = []
+node.on_acting(lambda *_: subprocess.run("true") and None)
+node.before("2.0", name="b")(lambda _: subprocess.run("true") and None)
 node.before("2.0", name="a")(lambda _: loops.append(asyncio._get_running_loop()))
 
 @node.migration("2.0")

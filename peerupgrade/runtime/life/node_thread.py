@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextvars import ContextVar
 
-from peerupgrade.adapters.threads import ThreadPerCall, has_green_threads, start_thread
+from peerupgrade.adapters.threads import has_green_threads, start_thread
+from peerupgrade.runtime.program.greenlets import Greenlets
 
 _current: ContextVar[NodeThread | None] = ContextVar("peerupgrade_thread", default=None)
 
@@ -24,6 +25,7 @@ class NodeThread:
         self.started = Future[None]()
         self.ended = Future[None]()
         self._closed = Future[None]()
+        self._greenlets = Greenlets() if has_green_threads() else None
 
     @property
     def is_caller(self) -> bool:
@@ -54,8 +56,8 @@ class NodeThread:
             self.started.set_exception(error)
 
     async def _run(self, start: Callable[[], Awaitable[None]]) -> None:
-        if has_green_threads():  # `asyncio.to_thread` would only get a greenlet of this thread
-            asyncio.get_running_loop().set_default_executor(ThreadPerCall())
+        if self._greenlets is not None:
+            self._greenlets.install()
         await start()
         self.started.set_result(None)
         await asyncio.wrap_future(self._closed)  # ends by its cancellation

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from typing import TypeVar, TypeVarTuple
@@ -9,6 +10,7 @@ from typing import TypeVar, TypeVarTuple
 from peerupgrade.boundary import boundary
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.blocked_loop import watching_loop
+from peerupgrade.runtime.program.greenlets import uses_greenlets
 
 _Ts = TypeVarTuple("_Ts")
 _T = TypeVar("_T")
@@ -32,14 +34,18 @@ def check_callback(what: str, callback: object) -> None:
 async def call(callback: Callable[[*_Ts], Awaitable[_T] | _T], *args: *_Ts) -> _T:
     """Call a callback, asynchronous or not, and return its result."""
     with watching_loop(), boundary():
-        return await _awaited(callback(*args))
+        return await _result(callback, *args)
 
 
 async def call_step(callback: Callable[[*_Ts], Awaitable[_T] | _T], *args: *_Ts) -> _T:
     """Call a callback that may end the process in order to have it restarted."""
     with watching_loop(), boundary(may_exit=True):
-        return await _awaited(callback(*args))
+        return await _result(callback, *args)
 
 
-async def _awaited(result: Awaitable[_T] | _T) -> _T:
+async def _result(callback: Callable[[*_Ts], Awaitable[_T] | _T], *args: *_Ts) -> _T:
+    if uses_greenlets() and not inspect.iscoroutinefunction(callback):
+        result = await asyncio.to_thread(boundary()(lambda: callback(*args)))
+    else:
+        result = callback(*args)
     return await result if inspect.isawaitable(result) else result

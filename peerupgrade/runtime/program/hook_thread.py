@@ -10,12 +10,14 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 from peerupgrade.adapters.threads import in_thread
 from peerupgrade.boundary import boundary
 from peerupgrade.compat.hooks import needs_event_loop
 from peerupgrade.runtime.program.calling import call
+from peerupgrade.runtime.program.greenlets import uses_greenlets
 
 _log = logging.getLogger("peerupgrade")
 
@@ -44,7 +46,9 @@ class HookThread:
         if inspect.iscoroutinefunction(hook) or hook in self._bound_to_loop:  # mutant: hook thread
             await call(hook, context)
             return
-        self._running = in_thread(boundary()(hook), context)
+        work = partial(boundary()(hook), context)
+        loop = asyncio.get_running_loop()
+        self._running = loop.run_in_executor(None, work) if uses_greenlets() else in_thread(work)
         try:
             result = await asyncio.shield(self._running)
         except Exception as error:
