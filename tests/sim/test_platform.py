@@ -121,7 +121,7 @@ def test_why_names_an_old_cron_job_after_it_has_ended():
     for _ in range(3):
         platform.run(5.0)
         platform.stop(platform.start(0, observes=True))
-    assert "started over 3 times" in platform.why
+    assert "3 times so far" in platform.why
     assert "c4 joined with the older release 1.0" in platform.why
     assert current_blockers(platform.world)[0].is_urgent
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from peerupgrade.core.model.rules import rule_text
+from peerupgrade.core.model.rules import Rule, rule_text
+from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.model.snapshot import REFUSAL_MS, Snapshot
 from peerupgrade.wording.sentences import counted
 
@@ -12,8 +13,13 @@ def refused_release(snapshot: Snapshot, now_ms: int) -> tuple[str, str, str] | N
     refused = snapshot.refused_release
     if refused is None or now_ms >= refused.at_ms + REFUSAL_MS:
         return None
+    why, remedy = rule_text(refused.rule), "deploy a release that fits"
+    record = snapshot.record
+    if refused.rule == Rule.OTHER_SCHEME and record is not None and last_listed(record.scheme):
+        why = "its list of changes or versions differs from the cluster's"
+        remedy = "compare them with peerupgrade can-deploy --changes NAMES"
     evidence = (
         f"release {refused.installed} was refused {counted(refused.times, 'time')}, last"
-        f" {max(0, now_ms - refused.at_ms) // 1000} s ago, because {rule_text(refused.rule)}"
+        f" {max(0, now_ms - refused.at_ms) // 1000} s ago, because {why}"
     )
-    return refused.id, evidence, "deploy the current release there; the node's error says more"
+    return refused.id, evidence, f"{remedy}; the node's own error says more"

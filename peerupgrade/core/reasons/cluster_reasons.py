@@ -60,12 +60,14 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     setback = upgrade.setback if upgrade is not None else None
     if setback is None:
         return Blocker(bake_time.code, "", since_ms, evidence, action)
-    evidence += (
-        f". The bake time has started over {counted(setback.times, 'time')}, last"
-        f" {max(0, now_ms - setback.at_ms) // 1000} s ago, because {setback.reason}"
+    ago_s = max(0, now_ms - setback.at_ms) // 1000
+    evidence = (
+        f"{setback.reason}, so the bake time started over {ago_s} s ago"
+        f" ({counted(setback.times, 'time')} so far). Unless that happens again, {evidence}"
     )
+    # `bake end` is no advice here, because it locks out the release that may be needed.
+    action = "if that goes on, roll back, or deploy a working release everywhere; otherwise wait"
     is_stuck = setback.times >= _SETBACKS_MAX
-    action = f"remove that cause, and {action}" if is_stuck else action
     return Blocker(bake_time.code, "", since_ms, evidence, action, is_overdue=is_stuck)
 
 

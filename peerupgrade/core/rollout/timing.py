@@ -10,7 +10,7 @@ from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import holds_acting_version
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import is_baked
 from peerupgrade.core.rollout.members import (
     last_joined_ms,
@@ -85,8 +85,10 @@ def bakes_until_ms(snapshot: Snapshot) -> int:
 
 def rollout_bake(snapshot: Snapshot) -> Bake | None:
     """Return the bake time that a rollout asks for, once it has upgraded all nodes; or None."""
-    rollout, until_ms = snapshot.record and snapshot.record.rollout, bakes_until_ms(snapshot)
-    if rollout is None or not until_ms or rollout.turns or pending_names(snapshot):
+    if not has_rollout(snapshot):
+        return None
+    rollout, until_ms = snapshot.record.rollout, bakes_until_ms(snapshot)
+    if not until_ms or rollout.turns or pending_names(snapshot):
         return None
     began_ms = until_ms - rollout.strategy.bake_ms
     return Bake(rollout.version, began_ms, until_ms, is_over=snapshot.now_ms >= until_ms)
@@ -94,7 +96,7 @@ def rollout_bake(snapshot: Snapshot) -> Bake | None:
 
 def running_bake(snapshot: Snapshot) -> Bake | None:
     """Return the bake time that the next raise waits for, whoever has asked for it; or None."""
-    asked = (snapshot.record and snapshot.record.bake, rollout_bake(snapshot))
+    asked = (snapshot.record.bake if snapshot.record else None, rollout_bake(snapshot))
     return max(
         filter(None, asked), key=lambda bake: (not bake.is_over, bake.ends_at_ms), default=None
     )
@@ -107,8 +109,7 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     while any program is not known to be healthy. Otherwise only upgraded nodes count that are
     required to be healthy.
     """
-    rollout = snapshot.record and snapshot.record.rollout
-    is_upgrade = rollout is not None and rollout.kind is RolloutKind.UPGRADE
+    is_upgrade = has_rollout(snapshot) and snapshot.record.rollout.kind is RolloutKind.UPGRADE
     if is_upgrade and not is_baked(snapshot):  # mutant: R50 rollout
         return True
     until_ms = bakes_until_ms(snapshot)
