@@ -61,6 +61,8 @@ def child():
 
     with ProcessPoolExecutor(1, get_context("fork")) as pool:
         yield call
+        for forked in list(pool._processes.values()):  # one that hangs would hang the test
+            forked.kill()
 
 
 def gate():
