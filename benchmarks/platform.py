@@ -118,6 +118,8 @@ class _Platform:
         return all(started)
 
     async def _take_oldest(self) -> _Replica:
+        if len(self.serving) == 1:
+            raise RuntimeError("only one replica is left, because the others did not start")
         async with self.routing:
             return self.serving.pop(0)
 
