@@ -98,3 +98,35 @@ async def test_a_worker_that_is_forked_in_an_outage_keeps_the_answers(
         await store.start()
     after, _ = await server.communicate(b"fork\n")
     assert before == after == b"note-titles True False True\n"
+
+
+UNDER_GEVENT = """
+from gevent import monkey; monkey.patch_all()
+import asyncio, gevent, peerupgrade, subprocess, urllib.request
+node = peerupgrade.Node(peerupgrade.Settings(name="a", installed="1.0"))
+notes = node.collection("notes")
+notes.format("1.0")
+loops = []
+node.on_acting(lambda *_: subprocess.run("true") and None)
+node.before("2.0", name="b")(lambda _: subprocess.run("true") and None)
+node.before("2.0", name="a")(lambda _: loops.append(asyncio._get_running_loop()))
+
+@node.migration("2.0")
+async def convert(context):
+    loops.append(await asyncio.to_thread(asyncio._get_running_loop))
+
+node.start_in_thread()
+writers = [gevent.spawn(node.run_sync, notes.put(str(key), key)) for key in range(50)]
+gevent.joinall(writers, raise_error=True)
+node.installed_changed("2.0")
+node.run_sync(node.wait_migrated("2.0"))
+answer = urllib.request.urlopen(node._internals.served.url + "/v1/node")
+print(loops, asyncio.run(notes.get("49")).value, answer.status)
+node.stop_thread()
+"""
+
+
+@pytest.mark.asyncio
+async def test_the_defaults_work_under_gevent(tmp_path):
+    home = {"XDG_STATE_HOME": str(tmp_path / "state"), "XDG_RUNTIME_DIR": str(tmp_path)}
+    assert await python(UNDER_GEVENT, **home) == "[None, None] 49 200\n"

@@ -122,14 +122,16 @@ async def test_a_hook_does_not_run_beside_its_cancelled_attempt():
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(thread.call(hook, 1), 0.05)
     asyncio.get_running_loop().call_later(0.2, may_end.set)
-    await thread.call(hook, 2)
+    await thread.call(lambda attempt: hook(attempt) and None, 2)
     assert (2, True) in calls
 
 
-async def test_a_stop_lets_a_hook_in_a_thread_finish(cluster):
-    begun, may_end = threading.Event(), threading.Event()
+@pytest.mark.parametrize("cancels_all", [False, True])
+async def test_a_stop_lets_a_hook_in_a_thread_finish(cluster, cancels_all):
+    begun, may_end, before = threading.Event(), threading.Event(), asyncio.all_tasks()
 
     def hook(_context):
+        assert not begun.is_set()
         begun.set()
         may_end.wait(WAIT_S)
 
@@ -138,6 +140,9 @@ async def test_a_stop_lets_a_hook_in_a_thread_finish(cluster):
     loop, running = asyncio.get_running_loop(), asyncio.Event()
     threading.Thread(target=lambda: begun.wait() and loop.call_soon_threadsafe(running.set)).start()
     await running.wait()
+    for task in asyncio.all_tasks() - before if cancels_all else ():
+        task.cancel()
+    await asyncio.sleep(0)
     threading.Timer(0.2, may_end.set).start()
     await node.stop()
     assert [hook.finished for hook in cluster.store.state.steps.values()] == [True]

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 import pytest_asyncio
+from msgspec.structs import replace
 
 from peerupgrade import ConfigError, Node, Settings, SuspendedError, UnavailableError
 from peerupgrade.adapters.embedded.server import EmbeddedServer
@@ -158,6 +159,17 @@ async def test_a_child_takes_over_when_the_thread_of_its_parent_has_stopped(make
         assert not await child(guarded_gate)
         node.stop_thread()
     await eventually(lambda: child(guarded_gate))
+
+
+async def test_a_child_joins_if_its_parent_hangs_beyond_its_lease(make, child):
+    node = make(ephemeral=True)
+    node.start_in_thread()
+    children = node._process._children
+    tell, children.tell = children.tell, lambda _standing: None
+    await snapshot(node)  # so that no earlier call of `tell` is under way
+    tell(replace(children.told, lease_until_s=0.0))
+    assert await child(gate)
+    assert len((await snapshot(node)).members) == 2
 
 
 def many_first_requests():

@@ -3,11 +3,14 @@
 import asyncio
 import os
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from subprocess import PIPE
 
 import pytest
 
-from peerupgrade import ConfigError, Node, Probing, Settings, SuspendedError
+from peerupgrade import ConfigError, Node, Probing, Settings, SuspendedError, UnavailableError
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.runtime.forks import servers
@@ -80,6 +83,45 @@ async def test_a_node_goes_on_after_its_program_has_cancelled_all_other_tasks(cl
         assert len(checks) > 5
         node.installed_changed("2.0")
         await node.wait_migrated("2.0", timeout_s=60)
+
+
+@pytest.mark.parametrize("by_signal", [False, True])
+async def test_a_program_may_wait_for_all_tasks_before_its_last_write(cluster, by_signal):
+    before = asyncio.all_tasks()
+
+    def cancel_all():
+        for task in asyncio.all_tasks() - before - {asyncio.current_task()}:
+            task.cancel()
+
+    async def main():
+        starting = cluster.start("a", "1.0", with_notes)
+        node = await (starting if by_signal else asyncio.create_task(starting))
+        others = asyncio.all_tasks() - before - {asyncio.current_task()}
+        if by_signal:
+            asyncio.get_running_loop().call_soon(cancel_all)
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+        else:
+            cancel_all()
+        _, pending = await asyncio.wait(others, timeout=1)
+        assert not pending
+        await node.collection("notes").put("position", 42)
+
+    await asyncio.create_task(main())
+
+
+def test_stop_thread_ends_a_start_that_still_waits_and_calls_of_run_sync(cluster):
+    settings = Settings(name="a", installed="1.0", listen="", bootstrap_expect=2, quarantine_s=0)
+    node, connected = Node(settings, connect=cluster.connect), threading.Event()
+    node._internals.after_start.append(connected.set)
+    with ThreadPoolExecutor() as threads:
+        threads.submit(node.start_in_thread)
+        assert connected.wait(WAIT_S)
+        waiting = threads.submit(node.run_sync, asyncio.sleep(WAIT_S))
+        node.run_sync(asyncio.sleep(0.1))
+        node.stop_thread()
+    assert isinstance(waiting.exception(), UnavailableError)
+    assert not node.is_running
 
 
 async def test_no_thread_can_begin_an_old_operation_once_the_drain_has_looked(cluster, monkeypatch):
@@ -190,34 +232,24 @@ async def test_a_node_can_look_up_its_store_and_leave_in_an_exit_handler(tmp_pat
             assert "a" not in (await node.operations.report()).snapshot.members
 
 
-UNDER_GEVENT = """
-from gevent import monkey; monkey.patch_all()
-import asyncio, gevent, peerupgrade, subprocess, urllib.request
+LEAVES_A_CHILD = """
+import sys, time, peerupgrade
+from multiprocessing import get_context, util
+sys.executable = "/usr/bin/uwsgi"  # as in a server that embeds Python
 node = peerupgrade.Node(peerupgrade.Settings(name="a", installed="1.0"))
-notes = node.collection("notes")
-notes.format("1.0")
-loops = []
-node.on_acting(lambda *_: subprocess.run("true") and None)
-node.before("2.0", name="b")(lambda _: subprocess.run("true") and None)
-node.before("2.0", name="a")(lambda _: loops.append(asyncio._get_running_loop()))
-
-@node.migration("2.0")
-async def convert(context):
-    loops.append(await asyncio.to_thread(asyncio._get_running_loop))
-
 node.start_in_thread()
-writers = [gevent.spawn(node.run_sync, notes.put(str(key), key)) for key in range(50)]
-gevent.joinall(writers, raise_error=True)
-node.installed_changed("2.0")
-node.run_sync(node.wait_migrated("2.0"))
-answer = urllib.request.urlopen(node._internals.served.url + "/v1/node")
-print(loops, asyncio.run(notes.get("49")).value, answer.status)
-node.stop_thread()
+
+def work():
+    time.sleep(0.5)
+    with node.guard_sync() as version:
+        print(version)
+
+get_context("fork").Process(target=work).start()
 """
 
 
 @pytest.mark.asyncio
-async def test_the_defaults_work_under_gevent_and_an_ignored_variable_is_named(tmp_path):
-    output, log = await python(UNDER_GEVENT, tmp_path, PEERUPGRADE_CLUSTER="shop")
-    assert output == "[None, None] 49 200\n"
-    assert "PEERUPGRADE_CLUSTER" in log
+async def test_the_node_outlasts_the_children_for_which_python_waits_at_exit(tmp_path):
+    output, log = await python(LEAVES_A_CHILD, tmp_path, PEERUPGRADE_CLUSTER="shop")
+    assert output == "1.0\n"
+    assert "ignores PEERUPGRADE_CLUSTER" in log

@@ -102,6 +102,12 @@ def _has_server(directory: Path) -> bool:
         os.close(fd)
 
 
+def _python() -> str:
+    """Return the interpreter. A server that embeds Python, such as uWSGI, names itself instead."""
+    own = Path(sys.prefix, "bin", "python{}.{}".format(*sys.version_info))
+    return sys.executable if "python" in Path(sys.executable).name or not own.exists() else str(own)
+
+
 def _start_keeper(directory: Path, starting_fd: int) -> None:
     """Start the background process that runs the shared Redis server; wait until Redis answers.
 
@@ -109,7 +115,7 @@ def _start_keeper(directory: Path, starting_fd: int) -> None:
     background process inherits it.
     """
     keeper = start_process(
-        [sys.executable, "-m", __name__, str(directory), str(starting_fd)],
+        [_python(), "-m", __name__, str(directory), str(starting_fd)],
         # So that the keeper finds the same packages, including the server in the wheel.
         env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
         cwd=directory,

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Callable
 from typing import Any
 
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, RefusedError
 
 LAZY_APPS = "start uWSGI with --lazy-apps (lazy-apps = true)"
 
@@ -76,6 +77,12 @@ def after_uwsgi_fork(callback: Callable[[], None]) -> None:
 
     def both() -> None:
         earlier()
-        callback()
+        try:
+            callback()
+        except RefusedError:
+            if not uwsgi.opt.get("need-app"):
+                raise
+            traceback.print_exc()  # the release must not look healthy to its platform
+            os.kill(uwsgi.masterpid() or os.getpid(), signal.SIGINT)
 
     uwsgi.post_fork_hook = both

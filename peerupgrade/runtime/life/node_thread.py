@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextvars import ContextVar
 
-from peerupgrade.adapters.threads import has_green_threads, start_thread
+from peerupgrade.adapters.threads import ThreadPerCall, has_green_threads, start_thread
+from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.program.greenlets import Greenlets
 
 _current: ContextVar[NodeThread | None] = ContextVar("peerupgrade_thread", default=None)
@@ -25,7 +26,9 @@ class NodeThread:
         self.started = Future[None]()
         self.ended = Future[None]()
         self._closed = Future[None]()
-        self._greenlets = Greenlets() if has_green_threads() else None
+        # gunicorn's master waits in a way that lets no other greenlet run.
+        is_master = servers.is_gunicorn() and not servers.is_worker()
+        self._greenlets = Greenlets() if has_green_threads() and not is_master else None
 
     @property
     def is_caller(self) -> bool:
@@ -40,7 +43,7 @@ class NodeThread:
             self._end(error)
 
     def close(self) -> None:
-        """Let the event loop end, without waiting."""
+        """Let the event loop end, also during the start, without waiting."""
         self._closed.cancel()
 
     def _work(self, start: Callable[[], Awaitable[None]]) -> None:
@@ -58,6 +61,11 @@ class NodeThread:
     async def _run(self, start: Callable[[], Awaitable[None]]) -> None:
         if self._greenlets is not None:
             self._greenlets.install()
+        elif has_green_threads():  # `asyncio.to_thread` would only get a greenlet of this thread
+            asyncio.get_running_loop().set_default_executor(ThreadPerCall())
+        task, closed = asyncio.current_task(), asyncio.wrap_future(self._closed)
+        assert task is not None
+        closed.add_done_callback(lambda _: task.cancel())
         await start()
         self.started.set_result(None)
-        await asyncio.wrap_future(self._closed)  # ends by its cancellation
+        await closed  # ends by its cancellation

@@ -6,8 +6,8 @@ new run at once, which is not started. Nothing else checks which process it is i
 
 Until that run starts, the child follows its parent's node (`forks/family.py`). It starts by itself
 only if the node is ephemeral and ran in a thread, and only when following is not enough: the child
-needs the store, has callbacks that must run in each process, or has outlived its parent's node. The
-callbacks of an asyncio program are never moved to a child, because they use the parent's sockets.
+needs the store, has callbacks that must run in each process, or its parent has ended or hangs.
+The callbacks of an asyncio program never move to a child, because they use the parent's sockets.
 
 uWSGI forks in a way that no thread is safe from. There, the first start is put off until after the
 fork (`forks/servers.py`).
@@ -149,8 +149,7 @@ class Process:
         run, thread = self.run, self.run.thread
         if thread is None:
             return
-        wait_done(thread.started)
-        if run.started is not None and not thread.ended.done():
+        if run.started is not None and thread.started.done() and not thread.ended.done():
             result_of(asyncio.run_coroutine_threadsafe(run.stop(), run.started.loop))
         thread.close()
         wait_done(thread.ended)
@@ -175,9 +174,13 @@ class Process:
                 " uWSGI has forked its workers",
                 hint=f"{servers.LAZY_APPS}, or use the node only in requests",
             )
-        can_follow = self.followed is not None and self.standing().is_running
+        standing = self.standing()
+        # A parent that has not even noticed the end of its lease hangs, and may miss a raise.
+        is_awake = self.run.guards.now_s() < standing.lease_until_s  # mutant: hanging parent
+        is_told = self.followed is not None and standing.is_running
+        can_follow = is_told and is_awake
         if needs_store or not can_follow or self._declared.application.has_process_callbacks:
-            self._start_thread(joins_wait=not (is_gate and can_follow))
+            self._start_thread(joins_wait=not (is_gate and is_told))
 
     def started(self) -> Started:
         """Return the connections of this process's own run.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from peerupgrade.adapters.threads import in_loop, result_of, running_loop
+from peerupgrade.adapters.threads import in_loop, running_loop, wait_done
 from peerupgrade.core.node import NodeCore
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.driving.driver import Driver, Ports
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations
 
 _T = TypeVar("_T")
+
+_LOOK_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,10 +38,13 @@ class Started:
         """Discard `work` and raise `UnavailableError` if the node's event loop has ended."""
         if not self.loop.is_running():
             work.close()
-            raise UnavailableError(
-                f"the event loop in which node {self.core.config.id!r} was started has ended",
-                hint="run the node and its program in one event loop",
-            )
+            raise self._loop_ended()
+
+    def _loop_ended(self) -> UnavailableError:
+        return UnavailableError(
+            f"the event loop in which node {self.core.config.id!r} was started has ended",
+            hint="run the node and its program in one event loop",
+        )
 
     async def inside(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine in the node's event loop, to which its connections are bound."""
@@ -55,8 +60,16 @@ class Started:
                 "run_sync was called in the event loop of the node, which would wait for itself",
                 hint="use await in an `async def` function",
             )
-        running = asyncio.run_coroutine_threadsafe(work, self.loop)
         try:
-            return result_of(running)
+            running = asyncio.run_coroutine_threadsafe(work, self.loop)
+        except RuntimeError:
+            work.close()
+            raise self._loop_ended() from None
+        try:
+            while not running.done() and not self.loop.is_closed():  # a closing loop drops work
+                wait_done(running, _LOOK_S)
         finally:
             running.cancel()  # the caller may have been interrupted, for example by a time limit
+        if running.cancelled():
+            raise self._loop_ended()
+        return running.result()

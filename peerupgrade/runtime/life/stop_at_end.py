@@ -6,7 +6,7 @@ usable when the interpreter exits. And `asyncio.run` cancels all tasks and waits
 of the node can stop it then.
 
 Programs cancel all tasks, too, and then save their work in `finally` blocks. So the node stops only
-after the other cancelled tasks have ended, and not while the task that started it goes on.
+after the other cancelled tasks have ended, and not at all if the program may go on after them.
 """
 
 from __future__ import annotations
@@ -28,12 +28,14 @@ class _Stop(Protocol):
 
 
 class _Dismissal(asyncio.Future[None]):
-    """A future that remembers which task has cancelled it."""
+    """A future that remembers who has cancelled it."""
 
     cancelled_by: asyncio.Task[Any] | None = None
+    is_from_outside = False  # the loop had stopped, as at the end of `asyncio.run`
 
     def cancel(self, msg: Any = None) -> bool:
         self.cancelled_by = asyncio.current_task(self.get_loop())
+        self.is_from_outside = not self.get_loop().is_running()
         return super().cancel(msg)
 
 
@@ -71,11 +73,14 @@ class StopAtEnd:
         try:
             await self._dismissal
         except asyncio.CancelledError:
-            await self._wait_for_cancelled_tasks()  # mutant: last write
-            owner = self._owner
+            owner, by = self._owner, self._dismissal.cancelled_by
+            ends_owner = by is not None and by is not owner and owner and owner.cancelling()
+            is_end = self._dismissal.is_from_outside or ends_owner
+            if is_end:
+                await self._wait_for_cancelled_tasks()  # mutant: last write
             if self._is_dismissed:
                 raise
-            if owner is None or owner.done():
+            if is_end and (owner is None or owner.done()):
                 # A task that has ended has a stack only if it has failed. Asking for its exception
                 # would keep asyncio from logging it.
                 has_failed = bool(owner and not owner.cancelled() and owner.get_stack())
@@ -94,6 +99,11 @@ class StopAtEnd:
     def _at_exit(self) -> None:
         loop = self._loop
         if self._is_dismissed or loop.is_closed():
+            return
+        util = sys.modules.get("multiprocessing.util")
+        if util and not util.is_exiting() and util.process.active_children():
+            # Its own exit handler has yet to wait for the children, which follow this node.
+            util.Finalize(None, self._at_exit, exitpriority=-1)
             return
         # An interactive shell keeps its last error, too, although it has gone on after it.
         has_failed = isinstance(getattr(sys, "last_value", None), Exception)

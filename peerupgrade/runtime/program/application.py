@@ -178,8 +178,9 @@ class ApplicationRunner:
 
     async def finish_hook_thread(self) -> None:
         """Wait for a hook that runs in a thread, or the next master would run it a second time."""
-        if self._hooks is not None and self._hook_thread.is_busy:  # mutant: hook at stop
-            await asyncio.wait([self._hooks.task])
+        if self._hooks is not None and self._hook_thread.unreported:  # mutant: hook at stop
+            await self._hook_thread.wait_idle()
+            await self._hooks.wait()
 
     async def _switch(self, effect: Switch) -> None:
         async with self._switching:  # callbacks for two versions never run at the same time

@@ -25,33 +25,41 @@ _Context = TypeVar("_Context")
 
 
 class HookThread:
-    """Calls the hooks of one node, never two at the same time."""
+    """Calls the hooks of one node, never two at the same time.
+
+    Attributes:
+        unreported: The hook that was given a thread, until a call has returned its outcome.
+    """
 
     def __init__(self) -> None:
         self._running: asyncio.Future[Awaitable[None] | None] | None = None
+        self.unreported: object = None
         self._bound_to_loop: list[object] = []
 
-    @property
-    def is_busy(self) -> bool:
-        """True while a hook runs in a thread, where it cannot be cancelled."""
-        return self._running is not None and not self._running.done()
+    async def wait_idle(self) -> None:
+        """Wait until no hook runs in a thread, where it cannot be cancelled."""
+        if self._running is not None:
+            await asyncio.wait([self._running])
 
     async def call(
         self, hook: Callable[[_Context], Awaitable[None] | None], context: _Context
     ) -> None:
         """Call a hook: in the event loop if it is asynchronous, and otherwise in a thread."""
-        # A cancelled attempt may still be at work.
-        if self._running is not None and self.is_busy:  # mutant: hook twice
-            await asyncio.wait([self._running])
+        await self.wait_idle()  # a cancelled attempt may still be at work; mutant: hook twice
+        last, is_same, self.unreported = self._running, self.unreported is hook, None
+        if is_same and last and not last.exception() and not inspect.isawaitable(last.result()):
+            return  # that attempt has succeeded
         if inspect.iscoroutinefunction(hook) or hook in self._bound_to_loop:  # mutant: hook thread
             await call(hook, context)
             return
         work = partial(boundary()(hook), context)
         loop = asyncio.get_running_loop()
         self._running = loop.run_in_executor(None, work) if uses_greenlets() else in_thread(work)
+        self.unreported = hook
         try:
             result = await asyncio.shield(self._running)
         except Exception as error:
+            self.unreported = None
             if needs_event_loop(error):
                 self._bound_to_loop.append(hook)
                 _log.warning(
@@ -60,4 +68,5 @@ class HookThread:
                     getattr(hook, "__name__", hook),
                 )
             raise
+        self.unreported = None
         await call(lambda: result)  # a wrapper around an asynchronous hook returns a coroutine

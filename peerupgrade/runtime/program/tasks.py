@@ -22,20 +22,27 @@ class Kept:
     def __init__(self, tasks: Tasks, work: Callable[[], _Work]) -> None:
         self._tasks, self._work = tasks, work
         self._is_wanted = True
-        self.task = tasks.spawn(work(), self._begin_later)
+        self._task = tasks.spawn(work(), self._begin_later)
 
     def cancel(self) -> None:
         """End the work for good."""
         self._is_wanted = False
-        self.task.cancel()
+        self._task.cancel()
+
+    async def wait(self) -> None:
+        """Wait until the work is completed, or is no longer wanted."""
+        await asyncio.wait([self._task])
+        while self._task.cancelled() and self._is_wanted and not self._tasks.is_closed:
+            await asyncio.sleep(_AGAIN_S)
+            await asyncio.wait([self._task])
 
     def _begin_later(self) -> None:
         if self._is_wanted:  # mutant: kept task
-            self.task.get_loop().call_later(_AGAIN_S, self._begin_again)
+            self._task.get_loop().call_later(_AGAIN_S, self._begin_again)
 
     def _begin_again(self) -> None:
         if self._is_wanted and not self._tasks.is_closed:
-            self.task = self._tasks.spawn(self._work(), self._begin_later)
+            self._task = self._tasks.spawn(self._work(), self._begin_later)
 
 
 class Tasks:
