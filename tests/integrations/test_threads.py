@@ -82,6 +82,7 @@ async def test_a_worker_that_is_forked_in_an_outage_keeps_the_answers(
     """As under `gunicorn --preload --max-requests`; with a loop, the parent runs no node."""
     (tmp_path / "upgrades.py").write_text(programs()["upgrades"])
     given = {"store": store.url, "ephemeral": True, "quarantine_s": 0, "lease_s": 600}
+    given["cluster"] = "shop"
     async with peerupgrade.Node(peerupgrade.Settings(changes=["note-titles"], **given)) as older:
         server = await asyncio.create_subprocess_exec(
             *(sys.executable, "-u", "-c", FORKS_IN_AN_OUTAGE, kind),

@@ -96,18 +96,34 @@ async def test_a_program_may_wait_for_all_tasks_before_its_last_write(cluster, b
     async def main():
         starting = cluster.start("a", "1.0", with_notes)
         node = await (starting if by_signal else asyncio.create_task(starting))
-        others = asyncio.all_tasks() - before - {asyncio.current_task()}
+        await asyncio.sleep(0)
         if by_signal:
             asyncio.get_running_loop().call_soon(cancel_all)
             with suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
         else:
             cancel_all()
-        _, pending = await asyncio.wait(others, timeout=1)
-        assert not pending
+        await asyncio.sleep(0)
+        others = asyncio.all_tasks() - before - {asyncio.current_task()}
+        await asyncio.wait_for(asyncio.gather(*others, return_exceptions=True), 1)
         await node.collection("notes").put("position", 42)
 
     await asyncio.create_task(main())
+
+
+@pytest.mark.parametrize("cleanup_s", [None, 0, 0.05])
+def test_a_node_leaves_by_itself_after_a_signal_has_cancelled_all_tasks(cluster, cleanup_s):
+    async def main():
+        await cluster.start("a", "1.0", on_stop="leave")
+        asyncio.get_running_loop().call_soon(lambda: [one.cancel() for one in asyncio.all_tasks()])
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        if cleanup_s is not None:
+            await asyncio.sleep(cleanup_s)
+
+    for _ in range(5):  # the tasks are cancelled in no fixed order
+        asyncio.run(main())
+        assert cluster.store.state.members == {}
 
 
 def test_stop_thread_ends_a_start_that_still_waits_and_calls_of_run_sync(cluster):

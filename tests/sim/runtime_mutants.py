@@ -4,9 +4,9 @@ from tests.sim.tags import Mutant
 
 _UNLOCKED = """
 run = self._next_run()
-is_first = run.thread is None and run.state is State.NEW
-if is_first:
-    run.thread = NodeThread()
+if run.thread is not None or run.state is not State.NEW:
+    return None
+run.thread = thread = NodeThread()
 """
 
 RUNTIME_MUTANTS = [

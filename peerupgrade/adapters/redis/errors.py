@@ -91,7 +91,7 @@ _BY_CODE: Mapping[str, _Meaning] = {
     "NOAUTH": _Meaning(
         ConfigError,
         "requires a password, but the URL has none",
-        "add it to the URL: 'redis://:password@host'",
+        "add it to the URL, between a colon and an @ before the host",
     ),
     "NOPERM": _NO_PERMISSION,
     "DENIED": _Meaning(

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import sys
-import traceback
 from collections.abc import Callable
+from concurrent.futures import Future
 from typing import Any
 
 from peerupgrade.errors import ConfigError, RefusedError
@@ -70,19 +71,27 @@ def check_uwsgi(*, ephemeral: bool) -> None:
         )
 
 
-def after_uwsgi_fork(callback: Callable[[], None]) -> None:
-    """Let uWSGI call a function in each new worker. It does not run Python's handlers for forks."""
+def start_in_uwsgi_workers(begin: Callable[[], Future[None] | None]) -> None:
+    """Let each new worker call `begin`, because uWSGI does not run Python's handlers for forks.
+
+    `begin` must not wait for the start that it returns: the worker ignores signals meanwhile.
+    """
     uwsgi = _uwsgi()
     earlier = getattr(uwsgi, "post_fork_hook", lambda: None)
 
-    def both() -> None:
+    def after_fork() -> None:
         earlier()
-        try:
-            callback()
-        except RefusedError:
-            if not uwsgi.opt.get("need-app"):
-                raise
-            traceback.print_exc()  # the release must not look healthy to its platform
-            os.kill(uwsgi.masterpid() or os.getpid(), signal.SIGINT)
+        if (start := begin()) is not None:
+            start.add_done_callback(_report_failed_start)
 
-    uwsgi.post_fork_hook = both
+    uwsgi.post_fork_hook = after_fork
+
+
+def _report_failed_start(start: Future[None]) -> None:
+    uwsgi, error = _uwsgi(), start.exception()
+    if error is not None:
+        logging.getLogger("peerupgrade").error("The node of this worker cannot start: %s", error)
+    # A refused release must not look healthy to its platform.
+    if isinstance(error, RefusedError) and uwsgi.opt.get("need-app"):
+        os.kill(uwsgi.masterpid() or os.getpid(), signal.SIGINT)
+        os._exit(1)

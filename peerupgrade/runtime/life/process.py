@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from weakref import WeakSet
 
 from peerupgrade.adapters.threads import result_of, unpatched, wait_done
@@ -121,24 +122,28 @@ class Process:
             self._starts_on_use = True  # in case the application replaces the hook
             self._become_child()
             self.run = Run(self._declared, self._memory, self._parent)
-            servers.after_uwsgi_fork(self._start_thread)
+            servers.start_in_uwsgi_workers(self._begin_thread)
         elif ephemeral or self.followed is None or not self.standing().is_running:
             self._start_thread()
 
-    def _start_thread(self, *, joins_wait: bool = True) -> None:
-        """Start the thread once. Later callers wait for that start only with `joins_wait`."""
+    def _begin_thread(self) -> Future[None] | None:
+        """Begin the start in a thread, and return its outcome; None if one has begun already."""
         with self._claiming:  # mutant: fork lock
             run = self._next_run()
-            is_first = run.thread is None and run.state is State.NEW
-            if is_first:
-                run.thread = NodeThread()
-        thread = run.thread
+            if run.thread is not None or run.state is not State.NEW:
+                return None
+            run.thread = thread = NodeThread()
+        thread.begin(self._start)
+        return thread.started
+
+    def _start_thread(self, *, joins_wait: bool = True) -> None:
+        """Start the thread once. Later callers wait for that start only with `joins_wait`."""
+        if (own := self._begin_thread()) is not None:
+            result_of(own)
+        thread = self.run.thread
         if thread is None or thread.is_caller:
             return
-        if is_first:
-            thread.begin(self._start)
-            wait_done(thread.started)
-        elif joins_wait:  # the start may in turn be waiting for this thread, in a callback
+        if joins_wait:  # with a limit, because a callback of the start may wait for this thread
             wait_done(thread.started, self._declared.settings.start_timeout_s or None)
         if thread.started.done():
             thread.started.result()

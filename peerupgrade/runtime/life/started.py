@@ -69,7 +69,8 @@ class Started:
             while not running.done() and not self.loop.is_closed():  # a closing loop drops work
                 wait_done(running, _LOOK_S)
         finally:
-            running.cancel()  # the caller may have been interrupted, for example by a time limit
-        if running.cancelled():
+            if not self.loop.is_closed():
+                running.cancel()  # the caller may have been interrupted, as by a time limit
+        if running.cancelled() or not running.done():
             raise self._loop_ended()
         return running.result()

@@ -18,6 +18,7 @@ from collections.abc import Coroutine
 from typing import Any, Protocol
 
 from peerupgrade.adapters.threads import wait_done
+from peerupgrade.runtime.program.tasks import AGAIN_S
 
 _CLOSE_S = 5.0  # for the connections and an embedded store, after the stop itself
 _TASK_NAME = "peerupgrade-stop-at-end"
@@ -31,7 +32,7 @@ class _Dismissal(asyncio.Future[None]):
     """A future that remembers who has cancelled it."""
 
     cancelled_by: asyncio.Task[Any] | None = None
-    is_from_outside = False  # the loop had stopped, as at the end of `asyncio.run`
+    is_from_outside = True  # whether the loop had stopped, as at the end of `asyncio.run`
 
     def cancel(self, msg: Any = None) -> bool:
         self.cancelled_by = asyncio.current_task(self.get_loop())
@@ -67,10 +68,24 @@ class StopAtEnd:
 
     def _watch(self) -> None:
         self._dismissal = _Dismissal(loop=self._loop)
-        self._task = self._loop.create_task(self._watch_loop(), name=_TASK_NAME)
+        watching = self._watch_loop()
+        watching.send(None)  # a task that is cancelled before its first step never enters its `try`
+        self._task = self._loop.create_task(watching, name=_TASK_NAME)
+
+    def _watch_later(self) -> None:
+        """Watch again soon. The program may be about to wait for every task that exists."""
+
+        def watch(_ended: object = None) -> None:
+            if not self._is_dismissed and self._task.done():
+                self._watch()
+
+        self._loop.call_later(AGAIN_S, watch)
+        for task in filter(None, (self._owner, self._dismissal.cancelled_by)):
+            task.add_done_callback(watch)  # the event loop may end with it
 
     async def _watch_loop(self) -> None:
         try:
+            await asyncio.sleep(0)
             await self._dismissal
         except asyncio.CancelledError:
             owner, by = self._owner, self._dismissal.cancelled_by
@@ -85,8 +100,8 @@ class StopAtEnd:
                 # would keep asyncio from logging it.
                 has_failed = bool(owner and not owner.cancelled() and owner.get_stack())
                 await self._stop(has_failed=has_failed)
-            else:  # this task must end, because the program may be waiting for that
-                self._watch()
+            else:
+                self._watch_later()
             raise
 
     async def _wait_for_cancelled_tasks(self) -> None:

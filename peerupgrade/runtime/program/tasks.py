@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 _Work: TypeAlias = Coroutine[Any, Any, None]
 
-_AGAIN_S = 1.0  # most programs that cancel all tasks have stopped their node by then
+AGAIN_S = 1.0  # most programs that cancel all tasks have stopped their node by then
 
 
 class Kept:
@@ -33,12 +33,12 @@ class Kept:
         """Wait until the work is completed, or is no longer wanted."""
         await asyncio.wait([self._task])
         while self._task.cancelled() and self._is_wanted and not self._tasks.is_closed:
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(AGAIN_S)
             await asyncio.wait([self._task])
 
     def _begin_later(self) -> None:
         if self._is_wanted:  # mutant: kept task
-            self._task.get_loop().call_later(_AGAIN_S, self._begin_again)
+            self._task.get_loop().call_later(AGAIN_S, self._begin_again)
 
     def _begin_again(self) -> None:
         if self._is_wanted and not self._tasks.is_closed:
