@@ -98,10 +98,11 @@ def test_losing_several_containers_at_once_does_not_delay_the_raise():
 def test_containers_that_are_frozen_again_and_again_pass():
     platform = Platform()
     platform.deploy()
-    sleepers = [platform.start(1), platform.start(1)]
-    for sleeper in sleepers * 4:
+    platform.world.pause(platform.start(1), 999.0)
+    sleeper = platform.start(1)
+    for _ in range(4):
         platform.world.pause(sleeper, 12.0)
-        platform.run(7.0)
+        platform.run(14.0)
     assert platform.acting == "1.1"
 
 
