@@ -8,7 +8,7 @@ import peerupgrade
 from peerupgrade.api.responses import members_response
 from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.requests import SetHold
-from peerupgrade.core.raising.bake import EndBake
+from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.runtime.forks import servers
 from peerupgrade.testing import rolling
 
