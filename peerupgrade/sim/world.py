@@ -38,6 +38,7 @@ from peerupgrade.sim.story import of_effect, outcome
 
 _PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
 _INSTALLS = 0.85  # share of nodes that install in a rollout
+_WORKERS = 3  # every third start of a container is a worker; a draw would change kept seeds
 _OBSERVES = 0.3  # share of observers on a platform
 _PROBE_S = (0.001, 0.1)
 
@@ -109,6 +110,7 @@ class World(Kernel):
             ephemeral=bool(self.config.bake_s),
             bake_ms=round(self.config.bake_s * 1000),
             observes=machine.observes,
+            is_worker=bool(self.config.bake_s) and machine.life % _WORKERS == 0,
             installs=machine.installs,
             restarts=machine.installs,
             takes_over=self.config.takes_over and not machine.has_program,

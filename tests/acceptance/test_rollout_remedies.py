@@ -276,7 +276,7 @@ async def test_window_closed(walk):
 @walks("baking")
 async def test_baking(walk):
     await rolls(walk, "--bake", "1h")
-    await walk.obey("baking", command="upgrade change --bake 0s")
+    await walk.obey("baking", command="bake end")
     await walk.data_is("2.0")
 
 

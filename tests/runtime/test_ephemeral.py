@@ -41,10 +41,15 @@ async def answers(node, change="cents", **options):
 
 async def test_a_change_becomes_active_after_its_bake_time_in_spite_of_scaling(cluster):
     new = await deployed(cluster)
+    killed = {3: "spot1", 7: "spot2", 11: "spot3"}
+    for name in killed.values():
+        await start(cluster, name, NEW)
     for minute in range(14):
         await start(cluster, "more", NEW)
         await cluster.advance(minutes=1)
-        await (cluster.crash("more") if minute % 2 else cluster.stop("more", leave=True))
+        await (cluster.crash("more") if minute == 1 else cluster.stop("more", leave=True))
+        if minute in killed:
+            await cluster.crash(killed[minute])
         assert not await answers(new)
     await cluster.advance(minutes=2)
     assert await answers(new)
