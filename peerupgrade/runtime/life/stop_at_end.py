@@ -88,6 +88,8 @@ class StopAtEnd:
             await asyncio.sleep(0)
             await self._dismissal
         except asyncio.CancelledError:
+            if not self._dismissal.done():  # so that `dismiss` does not wait for this task
+                self._dismissal.set_result(None)
             owner, by = self._owner, self._dismissal.cancelled_by
             ends_owner = by is not None and by is not owner and owner and owner.cancelling()
             is_end = self._dismissal.is_from_outside or ends_owner
