@@ -113,16 +113,16 @@ async def test_a_program_may_wait_for_all_tasks_before_its_last_write(cluster, b
 
 @pytest.mark.parametrize("cleanup_s", [None, 0, 0.05])
 def test_a_node_leaves_by_itself_after_a_signal_has_cancelled_all_tasks(cluster, cleanup_s):
-    async def main():
-        await cluster.start("a", "1.0", on_stop="leave")
+    async def main(name):
+        await cluster.start(name, "1.0", on_stop="leave")
         asyncio.get_running_loop().call_soon(lambda: [one.cancel() for one in asyncio.all_tasks()])
         with suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
         if cleanup_s is not None:
             await asyncio.sleep(cleanup_s)
 
-    for _ in range(5):  # the tasks are cancelled in no fixed order
-        asyncio.run(main())
+    for name in "abcde":  # the tasks are cancelled in no fixed order
+        asyncio.run(main(name))
         assert cluster.store.state.members == {}
 
 
