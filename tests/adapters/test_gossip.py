@@ -636,7 +636,7 @@ async def test_a_name_may_have_several_addresses(monkeypatch):
         assert (host, port) == ("seeds", 7)
         return ["192.0.2.1:7", "192.0.2.2:7"]
 
-    monkeypatch.setattr(addresses, "_look_up", look_up)
+    monkeypatch.setattr(addresses, "_addresses_at", look_up)
     assert await resolve(["seeds:7"]) == ["192.0.2.1:7", "192.0.2.2:7"]
 
 
@@ -652,7 +652,7 @@ async def test_a_hanging_resolver_does_not_block(monkeypatch, caplog):
             await asyncio.Event().wait()
         return [f"192.0.2.1:{port}"]
 
-    monkeypatch.setattr(addresses, "_look_up", look_up)
+    monkeypatch.setattr(addresses, "_addresses_at", look_up)
     assert await resolve(["slow:1", "fast:2"], timeout_s=0.1) == ["192.0.2.1:2"]
     assert "cannot join slow:1: no address found (no answer in time)" in caplog.text
 

@@ -38,7 +38,7 @@ class Store:
         hooks, phase, known = Hooks(), HookPhase.MIGRATION, self.state.record
         hooks.register_command(phase, HookCommand(phase, f"sh -c '{script}'"))
         with suppress(ProgramError):
-            await hooks.run(RunHooks(known.job, known.epoch, "token"), self)
+            await hooks.run(RunHooks(known.job, known.epoch, "token"), self, None)
 
     @property
     def allows_rollback(self):

@@ -185,7 +185,8 @@ def test_without_a_node_the_error_suggests_a_start(run):
 def test_a_node_that_is_not_found_names_where_it_was_sought(run, node):
     code, _, err = run("status", "--cluster", "red")
     assert code == ExitCode.NOT_FOUND
-    assert f"none is in {directory_of_nodes()}; running here: n1 of blue. If it" in err
+    assert f"none is in {directory_of_nodes()}; running here: n1 of blue." in err
+    assert "`await node.serve()`. If it" in err
 
 
 def test_of_several_clusters_one_must_be_chosen(run, node):

@@ -47,7 +47,7 @@ async def test_the_store_of_the_settings_is_asked(tmp_path):
 
 @pytest.mark.asyncio
 async def test_logs_of_another_machine_say_what_to_set(tmp_path, monkeypatch):
-    monkeypatch.setattr("peerupgrade.runtime.node.loopback_id", lambda: "another")
+    monkeypatch.setattr("peerupgrade.runtime.life.declaration.loopback_id", lambda: "another")
     given = {"name": "a", "installed": "1.0", "address": "http://localhost:1", "quarantine_s": 0}
     async with (
         EmbeddedServer(tmp_path / "store") as server,

@@ -251,8 +251,7 @@ async def test_a_paused_conversion_waits(cluster):
 async def test_a_write_under_an_old_acting_version_is_refused(cluster):
     node = await cluster.start("a", "1.0", register_1)
     notes = node.collection("notes")
-    origin = notes._access.current_writer()
-    notes._access.current_writer = None  # as a paused process, it does not notice
+    origin = notes._access.current_writer()  # as a paused process, it does not notice
     notes._access = type(notes._access)(
         notes._access.call, lambda: origin, node._application.latency
     )
@@ -261,7 +260,9 @@ async def test_a_write_under_an_old_acting_version_is_refused(cluster):
     await cluster.data_is("2.0")
     (other,) = cluster.nodes.values()
     latency = other._application.latency
-    notes._access = type(notes._access)(other._call_store, lambda: origin, latency)
+    notes._access = type(notes._access)(
+        other.collection("notes")._access.call, lambda: origin, latency
+    )
     with pytest.raises(StaleVersionError, match=r"can no longer write at 1\.0"):
         await notes.put("k", "late")
     assert await other.collection("notes").get("k") is None

@@ -57,6 +57,7 @@ async def test_a_job_carries_its_version_and_is_guarded(cluster, program):
 
     async with app.node:
         await wait.kiq()
+        await cluster.advance(seconds=1)  # so that the job has begun
         app.node.installed_changed("2.0")
         await cluster.advance(minutes=1)
         assert not (await record(app.node)).is_settled

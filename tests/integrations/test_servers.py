@@ -132,6 +132,7 @@ class Running:
 
     async def stop(self):
         send_signal(self.process, signal.SIGTERM)
+        # Now and then RQ takes a minute, also without a node: its own thread has missed the stop.
         await until(lambda: self.process.returncode is not None)
         assert self.process.returncode == 0
 

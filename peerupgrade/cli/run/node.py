@@ -66,8 +66,8 @@ def node(
 
     Examples:
         peerupgrade node --name n1 --cluster shop --installed 1.0
-        peerupgrade node --name n1 --cluster shop --installed-command "cat /opt/myapp/VERSION"
-        peerupgrade node --name n1 --cluster shop --installed-package myapp --run "myapp serve"
+        peerupgrade node --name n1 --cluster shop --installed-command "cat VERSION"
+        peerupgrade node --name n1 --cluster shop --installed-package app --run app
         peerupgrade node --config node.toml --store-file /run/secrets/store
     """
     from peerupgrade.agent.agent import run_agent
