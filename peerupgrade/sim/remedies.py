@@ -125,7 +125,9 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     rollout = record.rollout if record is not None else None
     # A rollback or downgrade would remove a newly installed release again.
     returning = rollout is not None and (
-        rollout.phase is RolloutPhase.ROLLING_BACK or rollout.kind is RolloutKind.DOWNGRADE
+        rollout.phase is RolloutPhase.ROLLING_BACK
+        or rollout.kind is RolloutKind.DOWNGRADE
+        or machine.name in rollout.rolling_back
     )
     installed = world.versions[machine.version]
     at_acting = acting is not None and installed <= acting

@@ -120,6 +120,10 @@ def test_seeds_with_partitions_that_once_failed(seed, what):
     assert run_seed(seed, 5, checks_in=False).problem == "", what
 
 
+def test_operators_wait_for_the_rollback_of_a_single_node():
+    assert run_seed(62901806).problem == ""
+
+
 def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
     def fail(*_):
         raise AssertionError("cannot be")
