@@ -130,7 +130,8 @@ query = 'sum('
 
 async def all_measured(made):
     found = await made.measure("a", ())
-    return found if found["errors"].value is not None else None
+    # The first scrape may have arrived between two queries, so they are all asked once more.
+    return await made.measure("a", ()) if found["errors"].value is not None else None
 
 
 @pytest.mark.parametrize(
