@@ -133,9 +133,9 @@ class Node(OldNode):
     def expect_startup(self) -> None:
         """Keep the acting version from rising until the application has finished starting.
 
-        This lasts from the node's next `start` until `startup_done` is called. A release that fails
-        in its own startup then cannot cause the cluster to refuse the previous release. The node
-        can be used meanwhile. The program's health checks must also pass before the acting version
+        This lasts from the node's next `start` until `startup_done` is called, within the limits
+        described there. A release that fails meanwhile does not lock the previous one out. The node
+        can already be used. The program's health checks must also pass before the acting version
         rises. The integrations call this method for you.
         """
         self._declared.expects_startup = True
