@@ -343,7 +343,7 @@ def _member(name: str, member: Member | None) -> members.Member:
         lowest_supported=str(member.lowest),
         operating=_text(member.operating),
         operating_revision=member.operating_revision,
-        callback_failure=member.failure,
+        callback_failure="" if member.awaits_contraction else member.failure,
         health=_health(member),
         drained=is_drained(member) and not _is_draining(member),
         policy="serve" if member.ephemeral else "suspend" if member.lease_ms else "freeze",

@@ -46,6 +46,7 @@ from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
     ChecksMeasured,
     ContractedEarly,
+    ContractionWaits,
     DetailsChanged,
     DocumentsConverted,
     Drained,
@@ -293,6 +294,7 @@ class NodeCore:
         event: Drained
         | StillRunning
         | ContractedEarly
+        | ContractionWaits
         | HooksDone
         | HooksFailed
         | DocumentsConverted
@@ -307,8 +309,8 @@ class NodeCore:
                 return self.membership.drained(now, attempt)
             case StillRunning(attempt, operation):
                 return self.membership.still_running(now, attempt, operation)
-            case ContractedEarly(revision):
-                return self.membership.contracted_early(now, revision)
+            case ContractedEarly() | ContractionWaits():
+                return self.membership.report_schema(now, event)
             case HooksDone(job, epoch):
                 return self.master.hooks_done(now, job, epoch)
             case HooksFailed(job, epoch, error):

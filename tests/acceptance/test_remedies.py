@@ -15,7 +15,7 @@ from redis.asyncio import Redis
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.core.explain import rollout_blockers
-from peerupgrade.core.messages.inputs import ContractedEarly
+from peerupgrade.core.messages.inputs import ContractedEarly, ContractionWaits
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.raising.repartition import ChangePartitions
@@ -154,6 +154,19 @@ async def test_contracted_early(walk):
     assert "drop_balance was applied before its time" in blocker.evidence
     feed(ContractedEarly(""))
     await walk.freed("contracted_early", "a")
+
+
+@walks("contraction_due", "contraction_stuck")
+async def test_a_contraction_that_waits(walk):
+    await walk.form("a")
+    feed = walk.nodes["a"].operations.driver.feed
+    feed(ContractionWaits("it has a delay"))
+    await walk.blocked("contraction_due", "", "peerupgrade hold")
+    feed(ContractionWaits("Account still maps it", needs_operator=True))
+    blocker = await walk.blocked("contraction_stuck", "", "fix the cause")
+    assert blocker.evidence == "Account still maps it"
+    feed(ContractionWaits(""))
+    await walk.freed("contraction_stuck", "")
 
 
 @walks("hold")

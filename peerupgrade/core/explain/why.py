@@ -29,7 +29,13 @@ from peerupgrade.core.reasons.cluster_reasons import (
     no_serving_member,
 )
 from peerupgrade.core.reasons.codes import Blocker, Trait
-from peerupgrade.core.reasons.member_reasons import contracted_early, program_unhealthy, suspended
+from peerupgrade.core.reasons.member_reasons import (
+    contracted_early,
+    contraction_due,
+    contraction_stuck,
+    program_unhealthy,
+    suspended,
+)
 from peerupgrade.core.reasons.rollout_reasons import baking, may_need_action, under_way
 from peerupgrade.core.rollout.members import unfinished_names
 
@@ -91,18 +97,35 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
     """Return the blockers, with three kinds added that can exist even without an upgrade.
 
-    These are members that are still drained, database schema changes that were made too early, and
+    These are members that are still drained, contractions that came too early or still wait, and
     a decision of the master that the store keeps refusing.
     """
     extended, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)
         extended += [contracted_early(record, member) for member in early]
+        extended += _waiting_contractions(snapshot)
         refused = snapshot.refused_commit
         is_current = refused is not None and refused.revision == record.revision
         if refused is not None and is_current and snapshot.now_ms < refused.at_ms + _REPEATED_MS:
             extended.append(commit_refused(refused))
     return extended
+
+
+def _waiting_contractions(snapshot: Snapshot) -> list[Blocker]:
+    """Return the reports of the longest-serving members, whose waits are the first to end."""
+    reporting = groups.members_where(snapshot, _awaits_contraction)
+    newest_first = sorted(reporting, key=lambda member: -member.joined_at_ms)
+    return [
+        contraction_due(member)
+        if kind is SwitchObstacle.DUE_CONTRACTION
+        else contraction_stuck(member)
+        for kind, member in {member.obstacle: member for member in newest_first}.items()
+    ]
+
+
+def _awaits_contraction(member: Member) -> bool:
+    return member.awaits_contraction
 
 
 def _has_contracted_early(member: Member) -> bool:

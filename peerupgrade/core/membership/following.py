@@ -39,6 +39,7 @@ from peerupgrade.core.messages.effects import (
     Stopped,
     Timer,
 )
+from peerupgrade.core.messages.inputs import ContractedEarly, ContractionWaits
 from peerupgrade.core.messages.replies import (
     Refused,
 )
@@ -128,7 +129,7 @@ class Following(Knowledge):
             self.persisted_state,
             self.operating,
             self._is_draining,
-            self.failure or self.switch.running or self.contracted,
+            self.failure or self.switch.running or self.contracted or self.uncontracted,
             reported_health(self.config, self.health, self.view.record if self.view else None),
             self.preparation,
             self.epoch_seen,
@@ -377,13 +378,15 @@ class Following(Knowledge):
         self.switch.running = SwitchFailure(SwitchObstacle.RUNNING_OPERATION, operation).text
         return self.request_next(now)
 
-    def contracted_early(self, now: float, revision: str) -> list[Effect]:
-        """Report that a database schema change has removed something the acting version needs.
-
-        `revision` names that change. With "", the report is withdrawn.
-        """
-        failure = SwitchFailure(SwitchObstacle.EARLY_CONTRACTION, revision)
-        self.contracted = failure.text if revision else ""
+    def report_schema(self, now: float, event: ContractedEarly | ContractionWaits) -> list[Effect]:
+        """Tell operators of a contraction that came too early or waits, or withdraw that report."""
+        if isinstance(event, ContractedEarly):
+            failure = SwitchFailure(SwitchObstacle.EARLY_CONTRACTION, event.revision)
+            self.contracted = failure.text if event.revision else ""
+        else:
+            is_stuck = event.needs_operator
+            kind = SwitchObstacle.STUCK_CONTRACTION if is_stuck else SwitchObstacle.DUE_CONTRACTION
+            self.uncontracted = SwitchFailure(kind, event.reason).text if event.reason else ""
         return self.request_next(now)
 
     def _suspend(self, state: NodeState, reason: str, rule: str = "") -> list[Effect]:

@@ -78,6 +78,7 @@ class Knowledge:
     is_hearsay: bool = False  # whether `view` came from another node, and not from the store
     failure: str = ""  # the error of a callback or of the disk
     contracted: str = ""  # the revision that has removed something from a database too early
+    uncontracted: str = ""  # why a due contraction has not run
     health: Health | None = None  # None if this node's program is not monitored
     preparation: TurnProgress | None = None  # its latest prepare step since it started
     epoch_seen: int = 0  # the highest epoch that this node knows

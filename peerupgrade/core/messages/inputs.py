@@ -115,6 +115,13 @@ class PacketReceived(Struct, frozen=True):
     packet: Packet
 
 
+class ContractionWaits(Struct, frozen=True):
+    """A database owes a contraction that cannot run yet. `reason` is "" once none is left."""
+
+    reason: str
+    needs_operator: bool = False
+
+
 class ContractedEarly(Struct, frozen=True):
     """A schema change has removed something from a database that the acting version needs.
 
@@ -280,6 +287,7 @@ Input: TypeAlias = (
     | Drained
     | StillRunning
     | ContractedEarly
+    | ContractionWaits
     | BroadcastReceived
     | MemberMessagesReceived
     | PacketReceived

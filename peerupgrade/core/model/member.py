@@ -130,6 +130,11 @@ class Member(Struct, frozen=True):
         return None if failure is None else failure.obstacle
 
     @property
+    def awaits_contraction(self) -> bool:
+        """True if `failure` only says why a contraction has not run yet."""
+        return self.obstacle in (SwitchObstacle.DUE_CONTRACTION, SwitchObstacle.STUCK_CONTRACTION)
+
+    @property
     def obstacle_detail(self) -> str:
         """The detail of why the member has not switched to the acting version; "" if none.
 

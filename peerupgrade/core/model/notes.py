@@ -21,6 +21,10 @@ class SwitchObstacle(Enum):
     `Member.failure`.
     """
 
+    # These two hinder no switch. Older releases must not take them for a failed callback, so they
+    # begin like a running operation.
+    DUE_CONTRACTION = "waits for a due contraction: "
+    STUCK_CONTRACTION = "waits for a stuck contraction: "
     RUNNING_OPERATION = "waits for "  # a guarded operation of the previous version
     EARLY_CONTRACTION = "misses what was removed by "  # a revision of a database schema
     FAILED_CALLBACK = ""  # last, because every text begins like this

@@ -215,6 +215,20 @@ def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
     )
 
 
+@reason("Wait; it holds no upgrade back.", Trait.IN_PROGRESS)
+def contraction_due(member: Member) -> Blocker:
+    """A database keeps old columns or tables for a while."""
+    action = "wait; to keep the old data longer: peerupgrade hold"
+    return Blocker(contraction_due.code, "", 0, member.obstacle_detail, action)
+
+
+@reason("Fix what it names; it is tried again.")
+def contraction_stuck(member: Member) -> Blocker:
+    """Old columns or tables cannot be removed, for example because a model still maps them."""
+    action = "fix the cause; it is tried again, and holds no upgrade back"
+    return Blocker(contraction_stuck.code, "", member.changed_at_ms, member.obstacle_detail, action)
+
+
 @reason("Fix the callback; it is tried again.", Trait.MEMBER)
 def callback_failed(name: str, acting: Version | None, failure: str, since_ms: int) -> Blocker:
     """A callback of a member failed, so it could not switch."""

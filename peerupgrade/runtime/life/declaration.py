@@ -123,7 +123,7 @@ class Declaration:
             takes_over=role.takes_over,
             has_lasting_switches=role.has_lasting_switches,
             collections={name: formats.versions for name, formats in application.formats.items()},
-            steps={} if settings.observer else application.hooks.versions,
+            steps={} if settings.observer else application.steps,
             installs=application.turns.installs,
             restarts=application.turns.restarts,
             prepares=application.turns.prepares,

@@ -33,6 +33,7 @@ from peerupgrade.runtime.driving.event_log import Events
 from peerupgrade.runtime.driving.waiters import Waiters
 from peerupgrade.runtime.forks.family import Children, Parent
 from peerupgrade.runtime.forks.fork_memory import ForkMemory
+from peerupgrade.runtime.life.catching_up import CatchingUp
 from peerupgrade.runtime.life.conditions import NodeConditions
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.node_thread import NodeThread
@@ -94,6 +95,7 @@ class Run:
         self._resources, self._http = AsyncExitStack(), AsyncExitStack()
         self._children: Children | None = None
         self._reaper: Reaper | None = None
+        self._are_databases_prepared = False
         self._lacks_types = False  # the cluster was last seen below the protocol level for them
 
     @property
@@ -199,9 +201,20 @@ class Run:
         """Wait until the program may serve, as `Node.wait_operating` describes."""
         declared, conditions = self._declared, started.conditions
         await conditions.wait_operating(declared.settings.start_timeout_s or None, patient=patient)
+        await self._prepare_databases(started)
         is_judged = self.startup or declared.application.health_checks.probing
         if declared.role.has_own_program and not is_judged:
             await conditions.wait_lone_raise()  # mutant: lone raise
+
+    async def _prepare_databases(self, started: Started) -> None:
+        databases = self._declared.application.databases
+        if self._are_databases_prepared:
+            return
+        for database in databases:
+            await database.prepare(started.core.membership.operating)
+        self._are_databases_prepared = True
+        if not self._declared.settings.observer:
+            CatchingUp(started, databases)
 
     async def serve(self, started: Started) -> str:
         """Serve the HTTP API until the run ends, and return its URL."""

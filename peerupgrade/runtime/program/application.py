@@ -11,6 +11,7 @@ from functools import partial
 from typing import TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
+from peerupgrade.core.data.contractions import announcement
 from peerupgrade.core.messages.effects import (
     ConvertDocuments,
     Drain,
@@ -45,6 +46,7 @@ from peerupgrade.data.formats import Formats
 from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.ports import Store
+from peerupgrade.runtime.program.databases import Database
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
 from peerupgrade.runtime.program.hook_callbacks import Hooks
@@ -102,6 +104,7 @@ class Application:
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()
         self.collections: dict[str, Collection] = {}
+        self.databases: list[Database] = []
         self.latency = LatencyMeter()
         self.measured = Measurements()
         self.look_up: LookUp = lambda _version: ()
@@ -112,6 +115,12 @@ class Application:
     def has_process_callbacks(self) -> bool:
         """True if there are callbacks that concern the process in which they run."""
         return self.switches.has_callbacks or self.health_checks.probing is not None
+
+    @property
+    def steps(self) -> Mapping[str, frozenset[Version]]:
+        """The hooks and databases, as the node announces them in `Member.steps`."""
+        keys = (announcement(database.name, database.fingerprint) for database in self.databases)
+        return {**self.hooks.versions, **dict.fromkeys(keys, frozenset[Version]())}
 
     @property
     def formats(self) -> Mapping[str, Formats]:

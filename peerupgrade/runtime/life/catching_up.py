@@ -1,0 +1,112 @@
+"""Lets databases run the contractions that no hook has run, and tells operators why they wait.
+
+Every member that has the database takes part, because the master may be a program without it. While
+nothing is due, neither the store nor the database is asked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from functools import partial
+
+from peerupgrade.core.calendar.zones import local_time
+from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
+from peerupgrade.core.messages.inputs import ContractionWaits
+from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.requests import ReadSnapshot
+from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.errors import PeerUpgradeError, UnavailableError
+from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.program.databases import Database
+from peerupgrade.wording.secrecy import masked
+
+_log = logging.getLogger("peerupgrade")
+
+_PAUSE_S, _PAUSE_MAX_S = 2.0, 60.0
+_REASON_CHARS_MAX = 500
+
+
+async def read_clearance(started: Started, lookout: Lookout) -> Clearance:
+    """Ask the store what may be removed from a database now.
+
+    Raises:
+        UnavailableError: The store does not answer, or has no cluster.
+    """
+    reply = await started.ports.store.call(ReadSnapshot())
+    if not isinstance(reply, SnapshotRead) or not is_formed(reply.snapshot):
+        raise UnavailableError("the store does not say which contractions may run")
+    return lookout.look(reply.snapshot)
+
+
+class CatchingUp:
+    """Watches the databases of one run of a node."""
+
+    def __init__(self, started: Started, databases: Sequence[Database]) -> None:
+        self._started, self._membership = started, started.core.membership
+        self._waits: dict[str, Wait | None] = {}
+        for database in databases:
+            started.driver.tasks.keep(partial(self._watch, database))
+
+    def _situation(self) -> object:
+        """Return the parts of the cluster record whose change is a reason to look again."""
+        record = self._membership.record
+        return record and (record.era, record.data, record.hold, record.pause, record.freezes)
+
+    def _differs_from(self, situation: object) -> bool:
+        return self._situation() != situation
+
+    async def _watch(self, database: Database) -> None:
+        lookout, waiters = Lookout(database.name, database.fingerprint), self._started.waiters
+        retry_s = _PAUSE_S
+        while True:
+            await waiters.until(lambda: self._membership.operating is not None)
+            situation = self._situation()
+            try:
+                clearance = await read_clearance(self._started, lookout)
+            except PeerUpgradeError:
+                await asyncio.sleep(_PAUSE_S)
+                continue
+            try:
+                wait = await database.catch_up(clearance)
+                pause_s, retry_s = _pause_s(wait, clearance), _PAUSE_S
+            except Exception as error:  # noqa: BLE001 - migrations may raise anything
+                wait = Wait(_failure(error), needs_operator=True)
+                # Each attempt may lock a table for a moment.
+                pause_s, retry_s = retry_s, min(2 * retry_s, _PAUSE_MAX_S)
+            self._report(database.name, wait)
+            await finishes_within(waiters.until(partial(self._differs_from, situation)), pause_s)
+
+    def _report(self, database: str, wait: Wait | None) -> None:
+        if wait == self._waits.get(database):
+            return
+        self._waits[database] = wait
+        if wait is not None:
+            level = logging.WARNING if wait.needs_operator else logging.INFO
+            _log.log(level, "%s: %s", self._membership.config.id, _text(wait))
+        waits = filter(None, self._waits.values())
+        worst = max(waits, key=lambda wait: wait.needs_operator, default=Wait(""))
+        self._started.driver.feed(ContractionWaits(_text(worst), worst.needs_operator))
+
+
+def _pause_s(wait: Wait | None, clearance: Clearance) -> float | None:
+    """Return the time until the next look. Many members each look less often than a few."""
+    if wait is None:
+        return None
+    left_s = (wait.until_ms - clearance.now_ms) / 1000
+    return min(left_s if left_s > 0 else _PAUSE_S * max(1, len(clearance.members)), _PAUSE_MAX_S)
+
+
+def _text(wait: Wait) -> str:
+    until = f" (until {local_time(wait.until_ms, 'UTC')})" if wait.until_ms else ""
+    return masked(wait.reason)[:_REASON_CHARS_MAX] + until
+
+
+def _failure(error: Exception) -> str:
+    first_line = str(error).strip().partition("\n")[0]
+    notes = "".join(f" {note}" for note in getattr(error, "__notes__", ()))
+    return (
+        f"due changes of the database cannot be made ({type(error).__name__}: {first_line}).{notes}"
+    )
