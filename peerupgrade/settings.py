@@ -97,6 +97,16 @@ class Settings:
             level=levels.ANY,
         ),
     ] = False
+    standalone: Annotated[
+        bool,
+        about(
+            NODE,
+            "The node has no cluster, as in tests and on a laptop. It uses no store, file or port,"
+            " all its gates are open, and its collections are in memory. Never use it in"
+            " production.",
+            level=levels.ANY,
+        ),
+    ] = False
     cluster: Annotated[
         str, about(NODE, "Name of the cluster. Several clusters can share one store.")
     ] = "default"
