@@ -17,7 +17,7 @@ from pathlib import Path
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, NotFoundError, VersionError
-from peerupgrade.testing.revisions import breaking_operations
+from peerupgrade.testing.revisions import assigned, breaking_operations, unlabelled
 
 _CALLS = ("is_active", "on_acting", "before", "migration", "format")
 _LASTING = ("format", "expand", "contract")  # old data and new databases need them
@@ -32,6 +32,10 @@ class Problem(StrEnum):
     UNKNOWN = "there is no such version"
     CACHED = "asked once and kept, but the answer changes when the last node is upgraded"
     BREAKS = "programs of the previous release fail after it: move it to a contract revision"
+    UNLABELLED = (
+        "it runs at once, beside the previous release: give the revision a release and a phase, or"
+        " phase = None if that is safe"
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,12 +114,15 @@ def find_gates(paths: Iterable[Path], releases: Releases) -> list[Gate]:
         module = module.parent if module.name == "__init__" else module
         constants[module.name][module] = _constants(tree)
     collections = {name for tree in modules.values() for name in _collections(tree)}
-    judged = []
+    judged, forgotten = [], unlabelled(modules)
     for path, tree in modules.items():
         gates = sorted(
             _Finder(path, tree, constants, collections).gates(), key=lambda gate: gate.line
         )
         judged += [replace(gate, problem=releases.judge(gate)) for gate in gates]
+        if path in forgotten:
+            found = breaking_operations(tree)
+            judged += [Gate(path, line, name, "", Problem.UNLABELLED) for line, name in found]
     return judged
 
 
@@ -141,17 +148,7 @@ def _parse(path: Path) -> ast.Module:
 
 def _constants(tree: ast.Module) -> Mapping[str, str]:
     """Return the string constants that a module assigns at its top level, by name."""
-    texts = {}
-    for statement in tree.body:
-        match statement:
-            case (
-                ast.Assign(targets=[ast.Name(name)], value=ast.Constant(str(text)))
-                | ast.AnnAssign(target=ast.Name(name), value=ast.Constant(str(text)))
-            ):
-                texts[name] = text
-            case _:
-                pass
-    return texts
+    return {name: value for name, value in assigned(tree).items() if isinstance(value, str)}
 
 
 def _collections(tree: ast.Module) -> Iterator[str]:
