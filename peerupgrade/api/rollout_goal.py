@@ -20,7 +20,11 @@ from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
 from peerupgrade.core.reasons import data_reasons, member_reasons
 
 # A switch may be slow without being wrong; its command has a time limit of its own.
-_ONLY_SLOW = (member_reasons.not_confirmed.code, member_reasons.still_running.code)
+_ONLY_SLOW = (
+    member_reasons.not_confirmed.code,
+    member_reasons.still_running.code,
+    member_reasons.contraction_stuck.code,  # it hinders no switch
+)
 _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
 _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
 

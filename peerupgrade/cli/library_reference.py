@@ -33,7 +33,7 @@ IMPORTED = {
     "peerupgrade.integrations.taskiq": ("NodeMiddleware",),
     "peerupgrade.integrations.arq": ("NodeJobs",),
     "peerupgrade.integrations.faststream": ("node_middleware", "watch_queues"),
-    "peerupgrade.integrations.alembic": ("Schema",),
+    "peerupgrade.integrations.alembic": ("Schema", "replace_column", "remove_column"),
     "peerupgrade.testing": ("Cluster", "rolling", "Installed", "VirtualTimeLoop"),
 }
 # Class -> classes that users only get from its methods, as "module:name".

@@ -15,6 +15,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.core.model.rollout_options import portable_options
+from peerupgrade.core.reasons.member_reasons import contraction_stuck
 from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
 from peerupgrade.reading.texts import read_value, variable
 from peerupgrade.reading.toml_file import read_toml
@@ -139,7 +140,11 @@ async def read_cluster(cluster: FleetCluster) -> tuple[ClusterState, Upgrade]:
 
     async def read(client: Client) -> tuple[Cluster, Upgrade, list[str]]:
         upgrade = await client.upgrade()
-        waits = [blocker.evidence for blocker in upgrade.blockers if not blocker.in_progress]
+        waits = [
+            blocker.evidence
+            for blocker in upgrade.blockers
+            if not blocker.in_progress and blocker.code != contraction_stuck.code
+        ]
         return await client.cluster(), upgrade, waits
 
     try:

@@ -10,72 +10,32 @@ Theory of operation: a revision that belongs to an upgrade names its version and
 
 Expansions, and the backfills that fill the new columns, run before the acting version rises, while
 all programs still use the old columns. Contractions are the last migrations: they run after every
-member has confirmed the new version, when nothing uses the old columns any longer. Only then does
-the data version rise, which promises that no older data is left.
+member has confirmed the new version, when nothing uses the old columns any longer.
 
-The master's epoch, a number that grows with each new master, serves as a fencing token. Each
-transaction begins by writing it to a row of `peerupgrade_fence`. The row refuses a lower epoch, and
-its lock makes two masters wait for each other. So a master that was replaced can no longer change
-anything.
+The database records how far it has got, and that record counts, whatever the store remembers. The
+package `sql` has the parts.
 """
 
 from __future__ import annotations
 
-import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, suppress
-from functools import partial, wraps
-from inspect import signature
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
-from weakref import WeakKeyDictionary
+from typing import Any
 
 import sqlalchemy as sa
-from alembic.operations import Operations
-from alembic.runtime.migration import MigrationContext, MigrationStep, RevisionStep
-from alembic.script import Script, ScriptDirectory
-from alembic.script.revision import RevisionError
 from sqlalchemy import Connection, Engine
-from sqlalchemy.exc import SQLAlchemyError
 
-from peerupgrade.core.data.pace import Pace
-from peerupgrade.core.messages.inputs import ContractedEarly
-from peerupgrade.core.model.rules import Rule
-from peerupgrade.data.latency import LatencyMeter
-from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.integrations.alembic_commands import (
-    CONTRACT,
-    DUE,
-    EXPAND,
-    FENCE_TABLE,
-    label,
-    phases,
-    recorded,
-)
-from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.program.hook_callbacks import StepContext
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql.backfills import Backfill, Registered
+from peerupgrade.integrations.sql.columns.operations import remove_column, replace_column
+from peerupgrade.integrations.sql.database import SqlDatabase
+from peerupgrade.integrations.sql.history import History
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
+from peerupgrade.runtime.node import Node, internals_of
 
-# Gets a connection, the last key of the previous batch (None at first) and the number of rows;
-# returns the last key of this batch, or None if nothing was left.
-Backfill: TypeAlias = Callable[[Connection, Any, int], Any]
-
-_FENCE = sa.Table(
-    FENCE_TABLE,
-    sa.MetaData(),
-    sa.Column("cluster", sa.String(128), primary_key=True),
-    sa.Column("epoch", sa.BigInteger, nullable=False),
-)
-# A change of a table that waits for a lock makes all later statements wait, and so does a paused
-# master within a transaction. The migration fails instead, and is repeated.
-_LIMITS = {
-    "postgresql": (
-        "SET LOCAL lock_timeout = '1s'",
-        "SET LOCAL idle_in_transaction_session_timeout = '5s'",
-    )
-}
-# Contractions that were run too early, by the name of the database.
-_EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
+__all__ = ["CONTRACT", "EXPAND", "Backfill", "Schema", "remove_column", "replace_column"]
 
 
 class Schema:
@@ -98,8 +58,7 @@ class Schema:
         latency: How long the application's own SQL statements take, as measured by `observe`.
 
     Raises:
-        ConfigError: A revision has a wrong label, an `expand` revision depends on a `contract`
-            revision, or the driver is asynchronous.
+        ConfigError: A revision has a wrong label, or the driver is asynchronous.
     """
 
     def __init__(
@@ -111,139 +70,32 @@ class Schema:
         configure: Mapping[str, Any] | None = None,
         name: str = "",
     ) -> None:
-        self.latency = LatencyMeter()
-        self._node = node
-        self._engine = sa.create_engine(url, pool_size=1)
-        if self._engine.dialect.is_async:
-            driver = self._engine.url.drivername
+        engine = sa.create_engine(url, poolclass=sa.NullPool)  # a fork must share no connection
+        if engine.dialect.is_async:
+            driver = engine.url.drivername
             raise ConfigError(
                 f"the schema needs a driver that is not asynchronous, unlike {driver}",
                 hint="give it a URL such as postgresql+psycopg://...",
             )
-        self._scripts = ScriptDirectory(str(directory))
-        self._options = dict(configure or {})
-        self._name = name
-        for (release, phase), revisions in self._labelled().items():
-            stored_name = f"{phase}-{name}" if name else phase
-            if phase == EXPAND:
-                register = node.before(release, name=stored_name)
-            else:
-                register = node.migration(release, name=stored_name, last=True)
-            register(partial(self._run, revisions))
-        self._checking: asyncio.Task[None] | None = None
-        node.on_acting(self._check_contractions)
-
-    def _labelled(self) -> dict[tuple[str, str], list[str]]:
-        """Return the ids of the Alembic revisions, oldest first, grouped by release and phase.
-
-        The phase is `expand` for a revision that adds to the schema, and `contract` for one that
-        removes from it.
-        """
-        revisions: dict[tuple[str, str], list[str]] = {}
-        for script in reversed(list(self._scripts.walk_revisions())):
-            release, phase = label(script)
-            if phase == EXPAND:
-                self._check_expansion(script)
-            if phase:
-                revisions.setdefault((release, phase), []).append(script.revision)
-        return revisions
-
-    def _check_expansion(self, script: Script) -> None:
-        for earlier in self._with_ancestors(script.revision):
-            if label(earlier)[1] == CONTRACT:
-                raise ConfigError(
-                    f"revision {script.revision} expands the schema, but follows"
-                    f" {earlier.revision}, which contracts it",
-                    hint="set its down_revision to the previous expansion",
+        self._node = node
+        self._history = history = History(str(directory), node.scheme, dict(configure or {}), name)
+        self._database = database = SqlDatabase(node, engine, history, name)
+        self.latency = database.latency
+        for version in sorted({one.version for one in history.revisions if not one.is_retired}):
+            if expansions := [one for one in history.of(version) if one.phase == EXPAND]:
+                register = node.before(str(version), name=database.hook_name(EXPAND))
+                register(partial(database.expand, expansions))
+            if contractions := [one for one in history.of(version) if one.contracts]:
+                register = node.migration(
+                    str(version), name=database.hook_name(CONTRACT), last=True
                 )
+                register(partial(database.contract, contractions))
+        node.on_acting(database.switch)
+        internals_of(node).application.databases.append(database)
 
-    def _with_ancestors(self, revisions: str | tuple[str, ...]) -> Iterator[Script]:
-        return self._scripts.iterate_revisions(revisions, "base", inclusive=True)
-
-    def _check_contractions(self, acting: str, _previous: str | None) -> None:
-        """Start a background check for old columns that were removed too early.
-
-        That happens if an operator runs an Alembic revision by hand before the acting version has
-        reached the revision's release. The result is reported to the node.
-        """
-        self._checking = asyncio.create_task(self._report_early(acting))  # the node does not wait
-
-    async def _report_early(self, acting: str) -> None:
-        with suppress(SQLAlchemyError, RevisionError):  # a later release has expanded the database
-            early = await asyncio.to_thread(self._early, acting)
-            by_database = _EARLY.setdefault(self._node, {})
-            by_database[self._name] = early
-            self._node.operations.driver.feed(ContractedEarly(max(by_database.values())))
-
-    def _early(self, acting: str) -> str:
-        parse = self._node.scheme.parse
-        # A migration may use the other engine at the same time.
-        with sa.create_engine(self._engine.url, poolclass=sa.NullPool).connect() as connection:
-            heads = MigrationContext.configure(connection, opts=self._options).get_current_heads()
-            known = phases(connection)
-        for script in self._with_ancestors(heads) if heads else ():
-            release, phase = label(script)
-            is_due = known.get(script.revision) == DUE
-            if phase == CONTRACT and not is_due and parse(release) > parse(acting):
-                return script.revision
-        return ""
-
-    # --- expand and contract ----------------------------------------------------------------------
-
-    async def _run(self, revisions: list[str], context: StepContext) -> None:
-        async with self._database():
-            for number, revision in enumerate(revisions, 1):
-                await asyncio.to_thread(self._apply, revision, context.epoch)
-                await context.save(revision, done=number, total=len(revisions))
-
-    def _apply(self, revision: str, epoch: int) -> None:
-        """Apply an Alembic revision and its missing ancestors, each in a transaction of its own.
-
-        `epoch` is this master's number, which grows with each new master. Each transaction fails if
-        a master with a higher number has already written to the database.
-        """
-        with self._engine.connect() as connection:
-            enter = partial(self._enter, connection, epoch)
-
-            due = {name for name, phase in phases(connection).items() if phase == DUE}
-            connection.rollback()  # Alembic begins a transaction for each revision
-
-            def pending(heads: tuple[str, ...], _: MigrationContext) -> Iterable[RevisionStep]:
-                applied = (
-                    {ancestor.revision for ancestor in self._with_ancestors(heads)}
-                    if heads
-                    else set()
-                )
-                known = self._scripts.revision_map
-                for script in reversed(list(self._with_ancestors(revision))):
-                    if script.revision in due:  # a command has only marked it as applied
-                        step = MigrationStep.upgrade_from_script(known, script)
-                        step.is_upgrade = False
-                        step.migration_fn = _after(enter, lambda **_: None)
-                        yield step
-                    if script.revision not in applied - due:
-                        step = MigrationStep.upgrade_from_script(known, script)
-                        step.migration_fn = _after(enter, recorded(script, step.migration_fn))
-                        yield step
-
-            options = {
-                **self._options,
-                "script": self._scripts,
-                "fn": pending,
-                "transaction_per_migration": True,
-                # Again at the end: an `autocommit_block` may have ended the first transaction.
-                "on_version_apply": (lambda **_: enter(),),
-            }
-            context = MigrationContext.configure(connection, opts=options)
-            wanted = signature(self._scripts.get_revision(revision).module.upgrade).parameters
-            with Operations.context(context):
-                context.run_migrations(
-                    **({"engine_name": self._name} if "engine_name" in wanted else {})
-                )
-
-    # --- backfill ---------------------------------------------------------------------------------
-
-    def backfill(self, version: str, *, name: str = "") -> Callable[[Backfill], Backfill]:
+    def backfill(
+        self, version: str, *, name: str = "", before_serving: bool | None = None
+    ) -> Callable[[Backfill], Backfill]:
         """Decorator: fill new columns and tables in batches, after they are added for `version`.
 
             @schema.backfill("2.0")
@@ -257,33 +109,20 @@ class Schema:
         Args:
             version: The release that needs the data.
             name: The name under which progress is stored. The default is the name of the function.
+            before_serving: Whether to run it before the release serves, because no gate guards the
+                new columns. By default, that happens only if the expansion creates a trigger, and
+                the models map a new column but none that the contraction drops.
         """
 
         def register(fill: Backfill) -> Backfill:
             stored_name = name or getattr(fill, "__name__", "")
-            self._node.before(version, name=stored_name)(partial(self._fill, fill))
+            parsed = self._node.scheme.parse(version)
+            backfill = Registered(self._history, parsed, stored_name, fill, before_serving)
+            self._node.before(version, name=stored_name)(partial(self._database.fill, backfill))
+            self._database.backfills.append(backfill)
             return fill
 
         return register
-
-    async def _fill(self, fill: Backfill, context: StepContext) -> None:
-        pace = Pace(full=self._node.settings.conversion_pace == "full")
-        self.latency.set_baseline()
-        async with self._database():
-            while True:
-                rows, began_s = pace.share_documents, time.perf_counter()
-                batch = partial(self._fill_batch, fill, context.epoch, context.checkpoint, rows)
-                last = await asyncio.to_thread(batch)
-                if last is None:
-                    return
-                await context.save(last)
-                took_s = time.perf_counter() - began_s
-                await asyncio.sleep(pace.pause_s(rows, took_s, self.latency.take()))
-
-    def _fill_batch(self, fill: Backfill, epoch: int, after: Any, rows: int) -> Any:
-        with self._engine.begin() as connection:
-            self._enter(connection, epoch)
-            return fill(connection, after, rows)
 
     def observe(self, engine: Engine) -> None:
         """Measure the application's own SQL statements, so that backfills do not slow them down.
@@ -304,56 +143,3 @@ class Schema:
 
         sa.event.listen(engine, "before_cursor_execute", begin)
         sa.event.listen(engine, "after_cursor_execute", end)
-
-    # --- the fence --------------------------------------------------------------------------------
-
-    @asynccontextmanager
-    async def _database(self) -> AsyncIterator[None]:
-        """Prepare the database for the block's migration, and close the connections afterwards.
-
-        The preparation creates a table, if it is missing, that records the newest master. That
-        table keeps a master that was replaced from changing the database.
-        """
-        await asyncio.to_thread(self._create_fence)
-        try:
-            yield
-        finally:
-            self._engine.dispose()
-
-    def _create_fence(self) -> None:
-        cluster = self._node.settings.cluster
-        with self._engine.begin() as connection:
-            _FENCE.create(connection, checkfirst=True)
-            if not connection.execute(sa.select(_FENCE).where(_FENCE.c.cluster == cluster)).all():
-                connection.execute(_FENCE.insert().values(cluster=cluster, epoch=0))
-
-    def _enter(self, connection: Connection, epoch: int) -> None:
-        """Write this master's number to the database, so that a replaced master can change nothing.
-
-        The number (the epoch) grows with each new master, and the write fails if the database
-        already has a higher number. The number thus serves as a fencing token.
-
-        Raises:
-            RefusedError: This master was replaced.
-        """
-        for limit in _LIMITS.get(connection.dialect.name, ()):
-            connection.execute(sa.text(limit))
-        cluster = self._node.settings.cluster
-        is_newest = (_FENCE.c.cluster == cluster) & (_FENCE.c.epoch <= epoch)
-        if not connection.execute(_FENCE.update().where(is_newest).values(epoch=epoch)).rowcount:
-            raise RefusedError(
-                f"epoch {epoch} of cluster {cluster!r} may not change the database: a newer master"
-                " has begun to",
-                rule=Rule.FENCED,
-                hint="no action needed, unless the store was wiped: then delete the cluster's row"
-                " in peerupgrade_fence",
-            )
-
-
-def _after(enter: Callable[[], None], upgrade: Callable[..., None]) -> Callable[..., None]:
-    @wraps(upgrade)  # Alembic logs the name
-    def run(**options: Any) -> None:
-        enter()
-        upgrade(**options)
-
-    return run

@@ -6,13 +6,14 @@ others still have the earlier release. So the command then
 - leaves contractions (revisions that remove old columns) to the cluster. It marks them as applied,
   and as due in the table `peerupgrade_revisions`; `Schema` runs them later. Only a new database
   gets them at once.
+- fills the columns of `replace_column`.
 - changes nothing if a later release has already added to the database's schema.
-- reads the target `head` as `heads`, because each contraction ends a branch of its own. So does
+- reads the target `head` as `heads`, because a contraction may end a branch of its own. So does
   `alembic stamp`.
 - waits while another container runs the command, if the database is PostgreSQL.
 
 `alembic downgrade` does not revert contractions that are only marked. `alembic check` and
-`alembic revision --autogenerate` ignore the tables of peerupgrade.
+`alembic revision --autogenerate` ignore those, and the tables of peerupgrade.
 
 Theory of operation: Alembic loads its plugins in every project of an environment, with any release
 of SQLAlchemy, and has no hook for its commands. So `setup` wraps one public method,
@@ -32,10 +33,19 @@ from functools import cache, partial, wraps
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import Column, MetaData, String, Table, inspect, select
-from sqlalchemy.schema import CreateTable
+from sqlalchemy import inspect
 
 from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql.labels import (
+    CONTRACT,
+    EXPAND,
+    has_phase,
+    has_release,
+    is_labelled,
+    label,
+    wrong_label,
+)
+from peerupgrade.integrations.sql.ledger import DUE, OWN_TABLES, Ledger, Note, clusters
 
 if TYPE_CHECKING:  # this module is loaded while Alembic is
     from alembic.operations.ops import UpgradeOps
@@ -46,15 +56,6 @@ if TYPE_CHECKING:  # this module is loaded while Alembic is
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
-EXPAND, CONTRACT = "expand", "contract"
-DUE = "due"  # phase of a contraction that the cluster has not run yet
-FENCE_TABLE = "peerupgrade_fence"
-_TABLE = Table(
-    "peerupgrade_revisions",
-    MetaData(),
-    Column("revision", String(255), primary_key=True),
-    Column("phase", String(16), nullable=False),
-)
 # The private methods of `ScriptDirectory` that list the steps of a command, with their parameters.
 _REPLACED = {
     "_upgrade_revs": ["self", "destination", "current_rev"],
@@ -122,29 +123,32 @@ def _wrap_run_migrations() -> None:
     @wraps(run_migrations)
     def run(context: MigrationContext, /, *args: Any, **options: Any) -> Any:
         with ExitStack() as stack:
-            _prepare_command(context, stack)
-            return run_migrations(context, *args, **options)
+            afterwards = _prepare_command(context, stack)
+            result = run_migrations(context, *args, **options)
+            for finish in afterwards:
+                finish()
+            return result
 
     MigrationContext.run_migrations = run  # type: ignore[assignment, method-assign]
 
 
-def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
-    """Adapt the running Alembic command to peerupgrade's revisions, until `stack` is closed.
+def _prepare_command(context: MigrationContext, stack: ExitStack) -> list[Callable[[], None]]:
+    """Adapt the running command as far as the project needs it, until `stack` is closed.
 
-    These are revisions that name a release, and say whether they add to the schema or remove from
-    it. The command is patched to postpone the removals, for example. Only the patches that the
-    project needs are applied.
+    Returns:
+        A list to which the command adds what must follow its last revision.
     """
+    afterwards: list[Callable[[], None]] = []
     scripts, is_ours = None, False
     # Whatever fails here must not stop a project. Alembic reports broken revisions by itself.
     with suppress(Exception):
-        _protect_own_tables()
+        _filter_generated()
     with suppress(Exception):
         if _may_migrate(context):
             scripts = context.script
-            is_ours = scripts is not None and any(map(_is_labelled, scripts.walk_revisions()))
+            is_ours = scripts is not None and any(map(is_labelled, scripts.walk_revisions()))
     if scripts is None:
-        return
+        return afterwards
 
     def replace(name: str, steps: Callable[..., Any]) -> None:
         own = vars(scripts)
@@ -156,16 +160,18 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> None:
 
     if is_ours:
         _require_known_alembic()
-        replace("_upgrade_revs", _upgrade_steps)
+        replace("_upgrade_revs", partial(_upgrade_steps, afterwards))
         replace("_downgrade_revs", _downgrade_steps)
         replace("_stamp_revs", _stamp_steps)
         connection = _connection(context)
-        if connection is not None and connection.dialect.name == "postgresql":
-            from peerupgrade.integrations.alembic_lock import exclusive
+        if connection is not None:
+            from peerupgrade.integrations.sql.lock import exclusive
 
             stack.enter_context(exclusive(connection))
     with suppress(AttributeError, TypeError):
+        replace("_upgrade_revs", _without_wrong_labels)
         replace("_upgrade_revs", _no_steps_if_ahead)
+    return afterwards
 
 
 def _may_migrate(context: MigrationContext) -> bool:
@@ -203,17 +209,67 @@ def _require_known_alembic() -> None:
 
 
 def _upgrade_steps(
-    _context: MigrationContext,
+    afterwards: list[Callable[[], None]],
+    context: MigrationContext,
     scripts: ScriptDirectory,
     usual: Callable[..., list[RevisionStep]],
     destination: str,
     current_rev: Any,
 ) -> list[RevisionStep]:
+    from peerupgrade.integrations.sql.steps import Steps
+
     steps = usual(_all_heads(scripts, destination), current_rev)
-    for step in steps:
-        is_due = bool(current_rev) and label(step.revision)[1] == CONTRACT
-        step.migration_fn = recorded(step.revision, None if is_due else step.migration_fn)
+    adapter = Steps(context, scripts, is_new=not current_rev and not _has_tables(context, steps))
+    adapter.upgrading(steps)
+    afterwards.append(adapter.fill)
     return steps
+
+
+def _has_tables(context: MigrationContext, steps: list[RevisionStep]) -> bool:
+    """Return True if the revisions concern a table that is older than all of them."""
+    from peerupgrade.integrations.sql.footprint import footprint_of
+
+    connection = _connection(context)
+    tables = set(inspect(connection).get_table_names()) if connection is not None else set()
+    labelled = (footprint_of(step.revision) for step in steps if is_labelled(step.revision))
+    return any(table.lower() in footprint.words for footprint in labelled for table in tables)
+
+
+def _without_wrong_labels(
+    context: MigrationContext,
+    scripts: ScriptDirectory,
+    usual: Callable[..., list[RevisionStep]],
+    /,
+    *args: Any,
+    **options: Any,
+) -> list[RevisionStep]:
+    """Refuse a pending revision whose label is meant for us, even if it is the project's first."""
+    steps = usual(*args, **options)
+    for step in steps:
+        is_wrong = False
+        with suppress(Exception):  # whatever fails here must not stop a project
+            is_wrong = not is_labelled(step.revision) and _is_meant(context, scripts, step.revision)
+        if is_wrong:
+            raise wrong_label(step.revision)
+    return steps
+
+
+def _is_meant(context: MigrationContext, scripts: ScriptDirectory, script: Script) -> bool:
+    """Return True if what a revision has of a label is not there for another purpose."""
+    if not has_phase(script) and not has_release(script):
+        return False
+    from peerupgrade.integrations.sql.footprint import footprint_of
+
+    footprint = footprint_of(script)
+    if not footprint.variables.isdisjoint(("release", "phase")):
+        return False
+    may_harm = bool(footprint.removed or footprint.altered) or not footprint.is_complete
+    if has_phase(script) and (has_release(script) or may_harm):
+        return True
+    if any(map(is_labelled, scripts.walk_revisions())):
+        return True
+    connection = _connection(context)
+    return may_harm and connection is not None and bool(clusters(connection))
 
 
 def _no_steps_if_ahead(
@@ -240,38 +296,36 @@ def _no_steps_if_ahead(
         with suppress(Exception):  # Alembic's error is the one to show
             known = {script.revision for script in scripts.walk_revisions()}
             _, heads = args
-            unknown = sorted(set(heads) - known)
-            connection = _connection(context)
-            stored = phases(connection) if unknown and connection is not None else {}
-            if unknown and all(stored.get(head) in (EXPAND, DUE) for head in unknown):
+            unknown, connection = sorted(set(heads) - known), _connection(context)
+            if unknown and connection is not None and _is_ahead(scripts, heads, connection):
                 names = ", ".join(unknown)
                 log.info("A later release has expanded the database (%s): nothing to do", names)
                 return []
         raise
 
 
+def _is_ahead(scripts: ScriptDirectory, heads: Any, connection: Connection) -> bool:
+    """Return True if a database has all revisions of the project, and only harmless others."""
+    ledger = Ledger.read(connection)
+    later, reached = ledger.trace(heads, {script.revision for script in scripts.walk_revisions()})
+    traced = {name for name in later if ledger.get(Note.PARENTS, name) is not None}
+    if traced == later and not reached.issuperset(scripts.get_heads()):
+        return False  # the project has gone another way, as after `git revert`
+    recorded = dict.fromkeys(traced, EXPAND) | dict(ledger.phases)
+    return all(recorded.get(name) in (EXPAND, DUE) for name in later)
+
+
 def _downgrade_steps(
     context: MigrationContext,
-    _scripts: ScriptDirectory,
+    scripts: ScriptDirectory,
     usual: Callable[..., list[RevisionStep]],
     destination: str,
     current_rev: Any,
 ) -> list[RevisionStep]:
-    from alembic.util import CommandError
+    from peerupgrade.integrations.sql.steps import Steps
 
     steps = usual(destination, current_rev)
-    connection = _connection(context)
-    known = phases(connection) if connection is not None else {}
-    for step in steps:
-        script = step.revision
-        phase = known.get(script.revision) if connection is not None else label(script)[1]
-        if connection is None and phase == CONTRACT:
-            raise CommandError(
-                f"--sql cannot revert the contraction {script.revision}, because only the database"
-                " knows whether the cluster has run it: run this downgrade without --sql"
-            )
-        if phase:
-            step.migration_fn = _reverting(script, step.migration_fn, phase)
+    Steps(context, scripts).downgrading(steps)
     return steps
 
 
@@ -287,8 +341,8 @@ def _stamp_steps(
 
 
 @cache
-def _protect_own_tables() -> None:
-    """Keep `--autogenerate` from dropping peerupgrade's tables, which a project's models lack.
+def _filter_generated() -> None:
+    """Keep `--autogenerate` from dropping peerupgrade's tables, and from repeating a contraction.
 
     The filter is registered with Alembic directly. Registering it as part of a plugin would add a
     line to the output of every project.
@@ -297,130 +351,23 @@ def _protect_own_tables() -> None:
     from alembic.autogenerate import comparators
     from alembic.operations.ops import DropTableOp
 
-    def keep(_context: Any, changes: UpgradeOps, _schemas: Any) -> Any:
+    def keep(context: Any, changes: UpgradeOps, _schemas: Any) -> Any:
         changes.ops[:] = [
             change
             for change in changes.ops
-            if not (
-                isinstance(change, DropTableOp) and change.table_name in (_TABLE.name, FENCE_TABLE)
-            )
+            if not (isinstance(change, DropTableOp) and change.table_name in OWN_TABLES)
         ]
+        scripts = context.migration_context.script
+        if scripts is not None and any(map(is_labelled, scripts.walk_revisions())):
+            from peerupgrade.integrations.sql.autogenerate import leave_out_due
+
+            leave_out_due(changes, scripts, context.connection)
 
     # Before 1.18, comparators have no priority and run in the order in which they were added.
     last: Any = (
         {"priority": util.DispatchPriority.LAST} if hasattr(util, "DispatchPriority") else {}
     )
     comparators.dispatch_for("schema", **last)(keep)
-
-
-# --- revisions and their phases -------------------------------------------------------------------
-
-
-def _texts(script: Script) -> tuple[str, str]:
-    """Return an Alembic revision's variables `release` and `phase`; "" for any that is not text.
-
-    They tell peerupgrade when to run the revision. But a revision may use these names for something
-    else, such as a table.
-    """
-    release, phase = (getattr(script.module, name, "") for name in ("release", "phase"))
-    return release if isinstance(release, str) else "", phase if isinstance(phase, str) else ""
-
-
-def _is_labelled(script: Script) -> bool:
-    release, phase = _texts(script)
-    return bool(release) and phase in (EXPAND, CONTRACT)
-
-
-def label(script: Script) -> tuple[str, str]:
-    """Return the release and the phase that an Alembic revision declares, or two empty strings.
-
-    The phase says whether the revision adds to the schema (`expand`) or removes from it
-    (`contract`). Call this only in projects that use peerupgrade. There, declaring only one of the
-    two is a mistake that would let a removal run at once.
-
-    Raises:
-        ConfigError: The revision has only one of the two, or an unknown phase.
-    """
-    release, phase = _texts(script)
-    if _is_labelled(script):
-        return release, phase
-    if release or phase in (EXPAND, CONTRACT):
-        raise ConfigError(
-            f"revision {script.revision} has release {release!r} and phase {phase!r}",
-            hint=f"give both as strings, and {EXPAND!r} or {CONTRACT!r} as the phase; rename a"
-            " variable that means something else",
-        )
-    return "", ""
-
-
-def recorded(script: Script, upgrade: Callable[..., None] | None) -> Callable[..., None]:
-    """Wrap an Alembic revision's `upgrade` function to note in the database that it has run.
-
-    The note says whether the revision adds to the schema (`expand`) or removes from it
-    (`contract`). Pass None as `upgrade` to postpone a removal until no node needs the old schema.
-    The returned function then only notes that the revision is still due.
-    """
-    release, phase = label(script)
-    if not phase:
-        assert upgrade is not None
-        return upgrade
-
-    @wraps(upgrade or script.module.upgrade)  # Alembic logs the name
-    def run(**options: Any) -> None:
-        from alembic import op
-
-        if upgrade is not None:
-            upgrade(**options)
-        else:
-            log.info(
-                "Revision %s is left to the cluster: it runs once all nodes act at %s",
-                script.revision,
-                release,
-            )
-        _forget(script)
-        row = {"revision": script.revision, "phase": phase if upgrade is not None else DUE}
-        op.execute(_TABLE.insert().values({name: op.inline_literal(row[name]) for name in row}))
-
-    return run
-
-
-def _reverting(script: Script, downgrade: Callable[..., None], phase: str) -> Callable[..., None]:
-    """Wrap an Alembic revision's `downgrade` function to also delete our note about the revision.
-
-    `phase` is what that note in the database says. If it says `due`, the revision was postponed and
-    has never run, so its `downgrade` is skipped.
-    """
-
-    @wraps(downgrade)
-    def run(**options: Any) -> None:
-        if phase != DUE:
-            downgrade(**options)
-        _forget(script)
-
-    return run
-
-
-def _forget(script: Script) -> None:
-    """Delete our note of an Alembic revision's progress from the table `peerupgrade_revisions`.
-
-    The SQL contains its values as literals, because `alembic --sql` does not print bound
-    parameters.
-    """
-    from alembic import op
-
-    op.execute(CreateTable(_TABLE, if_not_exists=True))
-    op.execute(_TABLE.delete().where(_TABLE.c.revision == op.inline_literal(script.revision)))
-
-
-def phases(connection: Connection) -> dict[str, str]:
-    """Return the phase (expand, contract or due) that a database records for each revision.
-
-    `expand` marks a revision that has added to the schema, `contract` one that has removed from it,
-    and `due` a removal that the cluster has yet to run.
-    """
-    if not inspect(connection).has_table(_TABLE.name):
-        return {}
-    return {row.revision: row.phase for row in connection.execute(select(_TABLE))}
 
 
 def _connection(context: MigrationContext) -> Connection | None:
@@ -431,7 +378,7 @@ def _connection(context: MigrationContext) -> Connection | None:
 def _all_heads(scripts: ScriptDirectory, wanted: str) -> str:
     """Replace the Alembic target `head` by `heads` if any revision removes old parts of the schema.
 
-    Each such revision ends a branch of its own, so `head` would be ambiguous. Likewise,
+    Such a revision may end a branch of its own, so `head` would be ambiguous. Likewise,
     `branch@head` becomes `branch@heads`. Other targets are returned unchanged.
     """
     branch, at, name = wanted.rpartition("@")

@@ -50,6 +50,8 @@ class Clearance(Struct, frozen=True):
         bake_ms: The cluster's bake time.
         skipped: The version and name of each migration hook that ended before it reported all its
             work as done, because an operator skipped it.
+        is_divided: Whether members with the same version have different contractions. A raise to
+            that version then proves nothing.
         halt: Why no contraction may run now.
         doubt: Why an older release may still run, unless a hook has proved that it is gone.
     """
@@ -60,6 +62,7 @@ class Clearance(Struct, frozen=True):
     members: frozenset[str] = frozenset()
     bake_ms: int = 0
     skipped: frozenset[tuple[Version, str]] = frozenset()
+    is_divided: bool = False
     halt: Wait | None = None
     doubt: Wait | None = None
 
@@ -91,6 +94,12 @@ class Lookout:
             if hook.phase == HookPhase.MIGRATION and hook.finished
             if not 0 < hook.total <= hook.done
         )
+        kinds = {
+            (member.installed, key)
+            for member in snapshot.members.values()
+            for key in member.steps
+            if key.startswith(announcement(self.database, ""))
+        }
         return Clearance(
             now_ms=snapshot.now_ms,
             data=record.data,
@@ -98,6 +107,7 @@ class Lookout:
             members=frozenset(snapshot.members),
             bake_ms=bake_ms,
             skipped=frozenset(skipped),
+            is_divided=len(kinds) > len(dict(kinds)),
             halt=_halt(snapshot),
             doubt=self._doubt(snapshot, bake_ms),
         )

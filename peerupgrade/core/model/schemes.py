@@ -80,6 +80,11 @@ class Scheme:
         return {"0": Version(_number(0), "0"), **versions}
 
     @property
+    def dropped(self) -> int:
+        """How many of the oldest listed versions were replaced by their number."""
+        return _places(self.releases)[0]
+
+    @property
     def ends(self) -> tuple[str, str]:
         """The oldest and newest version that a program supports, if its versions are a list.
 

@@ -1,75 +1,81 @@
 """Makes Alembic commands that change one PostgreSQL database wait for each other.
 
-Theory of operation: a command holds an advisory lock of its session. A lock of its transaction
-would end too early, because `autocommit_block` and `transaction_per_migration` commit in between.
-At the end the lock passes to the transaction that is still open, if any, so the next command sees
-everything that this one has done.
+Theory of operation: a command holds an advisory lock in an idle transaction on a second connection.
+A lock of its own transaction would end too early, because `autocommit_block` and
+`transaction_per_migration` commit in between. A lock of its session would be left behind by a
+pooler, which may give each transaction another session. At the end, the command's open transaction
+takes a second lock, so that the next command sees everything that this one has done.
 
-A command must not wait on its own connection. Its transaction would have a snapshot by then, and
-CREATE INDEX CONCURRENTLY in the running command waits for the end of every such transaction: a
-deadlock. So it waits on a second connection, in short transactions.
+A command also waits on the second connection, in short transactions. A transaction that waits has a
+snapshot, and CREATE INDEX CONCURRENTLY in the running command waits for the end of every such
+transaction: a deadlock.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
-from typing import TYPE_CHECKING
-from weakref import WeakSet
+from contextlib import ExitStack, closing, contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary, ref
 
 from sqlalchemy import text
-from sqlalchemy.exc import SQLAlchemyError
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
-_KEY = "hashtext('peerupgrade_revisions')"  # earlier releases lock the same key
-# The second lock lets only one of the waiting commands find that the first one is free.
+# Earlier releases lock the same two keys.
+_OF_COMMAND = "hashtext('peerupgrade_next_command')"
+_OF_TRANSACTION = "hashtext('peerupgrade_revisions')"
 _IS_NEXT = f"""SELECT CASE
-    WHEN NOT pg_try_advisory_xact_lock(hashtext('peerupgrade_next_command')) THEN false
-    WHEN pg_try_advisory_lock({_KEY}) THEN pg_advisory_unlock({_KEY})
+    WHEN NOT pg_try_advisory_xact_lock({_OF_COMMAND}) THEN false
+    WHEN pg_try_advisory_lock({_OF_TRANSACTION}) THEN pg_advisory_unlock({_OF_TRANSACTION})
     ELSE false END"""
-# Connections whose transaction may still hold the lock of their previous command.
-_HOLDERS: WeakSet[Connection] = WeakSet()
+_LOCK = f"SELECT pg_advisory_xact_lock({_OF_TRANSACTION})"
+_IDLE = "SET LOCAL idle_in_transaction_session_timeout = "
+# For each connection, a reference to the transaction that has the lock of its previous command.
+_HOLDERS: WeakKeyDictionary[Connection, ref[Any]] = WeakKeyDictionary()
 
 
 @contextmanager
 def exclusive(connection: Connection) -> Iterator[None]:
-    """Hold a PostgreSQL advisory lock, so that only one Alembic command changes the database."""
-    with ExitStack() as stack:
-        if connection not in _HOLDERS:  # otherwise it could wait for itself
-            _wait_until_next(connection, stack)
-        connection.execute(text(f"SELECT pg_advisory_lock({_KEY})"))
-    try:
+    """Keep other commands from changing the database, if it is PostgreSQL."""
+    if connection.dialect.name != "postgresql":
         yield
-    finally:
-        try:
-            _unlock(connection)
-        except SQLAlchemyError:
-            # A failed transaction accepts no statement, and a pool would keep the session locked.
-            connection.invalidate()
+        return
+    with ExitStack() as stack:
+        holder, transaction = _HOLDERS.get(connection), connection.get_transaction()
+        has_lock = holder is not None and transaction is not None and holder() is transaction
+        second = None if has_lock else _wait_until_next(connection, stack)
+        connection.execute(text(_LOCK))
+        if second is not None:
+            _keep(second)
+        yield
+        if connection.in_transaction():
+            connection.execute(text(_LOCK))
+            _HOLDERS[connection] = ref(connection.get_transaction())
 
 
-def _wait_until_next(connection: Connection, stack: ExitStack) -> None:
-    """Wait on a second connection until the database's lock for Alembic commands is free.
-
-    The caller is then next in line: no other command takes the lock until `stack` is closed.
-    """
+def _wait_until_next(connection: Connection, stack: ExitStack) -> Any:
+    """Return a second connection as soon as it has the lock; None if there can be no second."""
     pool = connection.engine.pool.recreate()  # the application's pool may have only one connection
     stack.callback(pool.dispose)
     try:
-        second = stack.enter_context(closing(pool.connect()))
+        second: Any = stack.enter_context(closing(pool.connect()))
     except Exception as error:  # noqa: BLE001 - each driver has its own errors
         log.info("Cannot open a second connection (%s): using the first", type(error).__name__)
-        return
+        return None
+    # Only at this level does an idle transaction have no snapshot.
+    connection.dialect.set_isolation_level(second.dbapi_connection, "READ COMMITTED")
     cursor, has_waited = second.cursor(), False
     while True:
         cursor.execute(_IS_NEXT)
         if cursor.fetchall()[0][0]:
-            return
+            # If the pooler has no other session for the command itself, this one is given up.
+            cursor.execute(f"{_IDLE}'5s'")
+            return second
         second.rollback()
         if not has_waited:
             log.info("Waiting for another command that changes the database")
@@ -78,16 +84,9 @@ def _wait_until_next(connection: Connection, stack: ExitStack) -> None:
         second.rollback()
 
 
-def _unlock(connection: Connection) -> None:
-    with ExitStack() as stack:
-        if connection.in_transaction():
-            connection.execute(text(f"SELECT pg_advisory_xact_lock({_KEY})"))
-            _HOLDERS.add(connection)
-        else:  # Alembic would not commit a later command in a transaction that was left open
-            stack.enter_context(connection.begin())
-            _HOLDERS.discard(connection)
-        if not connection.scalar(text(f"SELECT pg_advisory_unlock({_KEY})")):
-            log.warning(
-                "The lock of this command stays in another session, and later commands will wait"
-                " for it. Connect Alembic directly, not through a pooler in transaction mode."
-            )
+def _keep(second: Any) -> None:
+    with suppress(Exception):
+        second.cursor().execute(f"{_IDLE}0")
+        return
+    second.invalidate()
+    log.info("The pooler has only one session, so other commands wait only until the first commit")

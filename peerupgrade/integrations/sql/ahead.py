@@ -1,0 +1,66 @@
+"""Names a database that has already lost something which the acting version still needs."""
+
+from __future__ import annotations
+
+import logging
+from weakref import WeakKeyDictionary
+
+from peerupgrade.core.messages.inputs import ContractedEarly
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql.history import History, Revision, State
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
+from peerupgrade.runtime.node import Node, internals_of
+
+_log = logging.getLogger("peerupgrade")
+
+# Contractions that were run too early, by the name of the database.
+_EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
+
+
+def _early(history: History, state: State, acting: Version | None) -> list[Revision]:
+    contracted = filter(state.has_contracted, history.revisions)
+    return [revision for revision in contracted if acting is not None and revision.version > acting]
+
+
+def report_early(
+    node: Node, name: str, history: History, state: State, acting: Version | None
+) -> None:
+    """Let `peerupgrade why` show a contraction that has run before its time, or no longer."""
+    early, by_database = _early(history, state, acting), _EARLY.setdefault(node, {})
+    by_database[name] = early[-1].id if early else ""
+    internals_of(node).feed(ContractedEarly(max(by_database.values())))
+
+
+def check_ahead(node: Node, history: History, state: State, acting: Version | None) -> None:
+    """Log that the database is ahead of the cluster, or refuse a start that could only fail.
+
+    A contraction that was run by hand refuses nobody, because the new release is its remedy.
+
+    Raises:
+        ConfigError: The database is new to the cluster, and a gate would point at a dropped column
+            for the whole bake time.
+    """
+    settings, phases = node.settings, state.ledger.phases
+    if later := sorted(name for name in state.foreign if phases.get(name) == CONTRACT):
+        _log.error(
+            "The database is ahead of this release: the contraction %s of a later release has run."
+            " Deploy that release, or undo the revision with `alembic downgrade`.",
+            later[0],
+        )
+    for revision in _early(history, state, acting):
+        problem = (
+            f"the database is ahead of cluster {settings.cluster!r}: the contraction {revision.id}"
+            f" of {revision.release} has run, but the cluster acts at {acting}"
+        )
+        remedy = (
+            "on a laptop, set standalone=True; otherwise check that the store and the database"
+            " belong together, and start this release everywhere with bake_s=0"
+        )
+        is_new = phases.get(revision.id) == CONTRACT and settings.cluster not in state.clusters
+        has_gate = any(
+            other.phase == EXPAND and not other.contracts for other in history.of(revision.version)
+        )
+        if is_new and has_gate and settings.bake_s and not settings.observer:
+            raise ConfigError(problem, hint=remedy)
+        _log.warning("%s: %s. What to do: %s.", settings.name, problem, remedy)

@@ -1,0 +1,128 @@
+"""Runs the functions of `Schema.backfill` in paced batches, with their progress in the database."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+import sqlalchemy as sa
+
+from peerupgrade.adapters.threads import in_thread
+from peerupgrade.core.data.pace import Pace
+from peerupgrade.core.model.versions import Version
+from peerupgrade.data.latency import LatencyMeter
+from peerupgrade.data.types import decode_json, encode_json
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.fence import Fence
+from peerupgrade.integrations.sql.history import History, State
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
+from peerupgrade.integrations.sql.ledger import COMPLETE, NOTES, Filling, Note
+from peerupgrade.integrations.sql.models import mapped_columns
+from peerupgrade.runtime.program.hook_callbacks import StepContext
+
+_log = logging.getLogger("peerupgrade")
+
+# Gets a connection, the last key of the previous batch (None at first) and the number of rows;
+# returns the last key of this batch, or None if nothing was left.
+Backfill: TypeAlias = Callable[[sa.Connection, Any, int], Any]
+
+_REPORT_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class Registered:
+    """A backfill with the arguments of `Schema.backfill`."""
+
+    history: History
+    version: Version
+    name: str
+    fill: Backfill
+    before_serving: bool | None
+
+    @property
+    def release(self) -> str:
+        """The version as its revisions spell it, under which the database knows it."""
+        return next((one.release for one in self.history.of(self.version)), str(self.version))
+
+    def is_over(self, state: State) -> bool:
+        """Return True if the backfill is complete, or the columns that it reads are gone."""
+        is_complete = state.ledger.get(Note.BACKFILL, self.release, self.name) == COMPLETE
+        return is_complete or any(map(state.has_contracted, self.history.of(self.version)))
+
+    def is_unrecorded(self, state: State) -> bool:
+        """Return True if only the store can know of the backfill, as with an older peerupgrade."""
+        return state.ledger.get(Note.RELEASE, self.release) is None
+
+    def is_owed(self, state: State) -> bool:
+        """Return True if the database shows that the backfill is needed.
+
+        The lack of a record is not enough. The backfill may have run long ago, and would now
+        overwrite newer values.
+        """
+        filling = state.ledger.get(Note.RELEASE, self.release)
+        if self.is_over(state) or filling == Filling.NEEDLESS or not state.applied:
+            return False
+        is_open = self.before_serving or filling in (Filling.OPEN, Filling.NONE_KNOWN)
+        return is_open or any(map(state.owes, self.history.of(self.version)))
+
+    def is_ungated(self) -> bool:
+        """Return True if this release uses the new columns whatever the acting version is.
+
+        Models show that by mapping a new column, and none of the old ones. Without a trigger, an
+        early backfill would be of no use, because the old release would outdate it.
+        """
+        if self.before_serving is not None:
+            return self.before_serving
+        revisions = self.history.of(self.version)
+        expansions = [one.footprint for one in revisions if one.phase == EXPAND]
+        new = {name for expansion in expansions for name in expansion.added}
+        old = {name for one in revisions if one.phase == CONTRACT for name in one.footprint.lost}
+        if not old or not any(expansion.has_trigger for expansion in expansions):
+            return False
+        mapped = [column.name for column in mapped_columns(self.history.modules)]
+        return any(name in new for name in mapped) and not any(name.is_in(old) for name in mapped)
+
+    async def run(
+        self,
+        url: sa.URL,
+        fence: Fence,
+        pace: Pace,
+        latency: LatencyMeter,
+        hook: StepContext | None = None,
+        first: Any = None,
+    ) -> None:
+        """Run the remaining batches. `first` is where to begin if the database has no progress."""
+        engine, reported_s = sa.create_engine(url, pool_size=1), time.perf_counter()
+        latency.set_baseline()
+        try:
+            while True:
+                rows, began_s = pace.share_documents, time.perf_counter()
+                last = await in_thread(self._batch, engine, fence, first, rows)
+                if last is None:
+                    return
+                if hook is not None:
+                    await hook.save(last)
+                elif began_s > reported_s + _REPORT_S:
+                    _log.warning("The backfill %s has reached the key %s.", self.name, last)
+                    reported_s = began_s
+                took_s = time.perf_counter() - began_s
+                await asyncio.sleep(pace.pause_s(rows, took_s, latency.take()))
+        finally:
+            engine.dispose()
+
+    def _batch(self, engine: sa.Engine, fence: Fence, first: Any, rows: int) -> Any:
+        own = {"kind": Note.BACKFILL.value, "subject": self.release, "name": self.name}
+        with engine.connect() as connection:
+            fence.enter(connection)  # so several nodes take turns, and repeat no batch
+            saved = connection.scalar(sa.select(NOTES.c.value).filter_by(**own))
+            if saved == COMPLETE:
+                return None
+            last = self.fill(connection, first if saved is None else decode_json(saved), rows)
+            progress = COMPLETE if last is None else encode_json(last, keeps_types=True)
+            ledger.write(connection, Note.BACKFILL, self.release, progress, self.name)
+            connection.commit()
+            return last

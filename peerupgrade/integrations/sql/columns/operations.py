@@ -1,0 +1,181 @@
+"""The functions that revisions call to replace or remove a column."""
+
+from __future__ import annotations
+
+import re
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from peerupgrade.integrations.sql.columns import work
+from peerupgrade.integrations.sql.columns.change import Column, ColumnChange, quoted
+from peerupgrade.integrations.sql.footprint import footprint_of
+from peerupgrade.integrations.sql.ledger import Ledger
+
+if TYPE_CHECKING:
+    from alembic.runtime.migration import MigrationContext
+    from alembic.script import Script
+
+
+@dataclass(frozen=True, slots=True)
+class Expansion:
+    """The expansion that is running. `at_once` is True in a new database."""
+
+    context: MigrationContext
+    script: Script
+    at_once: bool
+    reverts: bool
+
+
+RUNNING: ContextVar[Expansion | None] = ContextVar("expansion", default=None)
+
+
+def replace_column(  # noqa: PLR0913
+    table: str,
+    old: str,
+    new: str,
+    type_: sa.types.TypeEngine[Any] | type[sa.types.TypeEngine[Any]] | None = None,
+    *,
+    up: str = "",
+    down: str = "",
+    default: str | None = None,
+    schema: str | None = None,
+) -> None:
+    """Rename or convert a column. Call it in the `upgrade` of an expansion.
+
+    The new column is filled before the new release serves, and triggers keep both columns in step.
+    The old column is dropped once the previous release can no longer return. NOT NULL, the default
+    and plain indexes are carried over.
+
+    Args:
+        table: The table, which needs a primary key.
+        old: The column that the previous release uses.
+        new: The column that this release uses.
+        type_: The new type; by default the old one.
+        up: An SQL expression for the new value, such as `euros * 100`; by default the old value.
+        down: An SQL expression for the old value, such as `cents / 100`.
+        default: The new default as SQL. It is needed if a converted column has a default.
+        schema: The schema of the table, if it is not the default one.
+
+    Raises:
+        ConfigError: The column has something that cannot be carried over; the error names it.
+    """
+    change = ColumnChange(table, schema, old, new, up=up or quoted(old), down=down or quoted(new))
+    expansion, connection = _running(change)
+    if expansion.reverts:  # the author has written the reverse call, which is not needed
+        work.revert(connection, expansion.script.revision)
+        return
+    if bool(up) != bool(down):
+        raise change.refusal("only one of `up` and `down` is given", "give both, or neither")
+    if new.lower() in footprint_of(expansion.script).sql_words and not expansion.at_once:
+        reason = f"a statement of the same revision uses {new}, which is filled only afterwards"
+        raise change.refusal(reason, "move the statement to the next revision")
+    before = work.statements(connection, change).describe()
+    if not before.key:
+        raise change.refusal("its table has no primary key", "add one first")
+    new_type = before.type
+    if type_ is not None:
+        new_type = sa.types.to_instance(type_).compile(connection.dialect)
+    default = _new_default(change, before, default, converts=bool(up))
+    _begin(expansion, connection, replace(change, type=new_type, default=default, before=before))
+
+
+def remove_column(
+    table: str, column: str, *, default: str | None = None, schema: str | None = None
+) -> None:
+    """Drop a column once the previous release can no longer return. Call it in an expansion.
+
+    Args:
+        table: The table.
+        column: The column, which this release no longer maps.
+        default: What the previous release reads in rows that this one inserts, as SQL. It is needed
+            if the column is NOT NULL and has no default.
+        schema: The schema of the table, if it is not the default one.
+
+    Raises:
+        ConfigError: A default is needed, or something else still uses the column.
+    """
+    change = ColumnChange(table, schema, column, default=default, is_filled=True)
+    expansion, connection = _running(change)
+    if expansion.reverts:
+        raise change.refusal("a downgrade postpones nothing", "use op.drop_column")
+    before = work.statements(connection, change).describe()
+    if before.is_required and before.default is None and default is None:
+        raise change.refusal(
+            "it is NOT NULL, so the new release could not insert rows",
+            'give a value as SQL, such as default="\'\'" or default="0"',
+        )
+    is_unique = any(index.is_unique for index in before.indexes)
+    if is_unique and (before.is_required or before.default or default):
+        raise change.refusal(
+            "it is unique, so the rows of the new release cannot share a default",
+            "drop the unique index, or NOT NULL and the default, earlier in the revision",
+        )
+    _begin(expansion, connection, replace(change, before=before))
+
+
+def _running(change: ColumnChange) -> tuple[Expansion, sa.Connection]:
+    expansion = RUNNING.get()
+    if expansion is None:
+        raise change.refusal(
+            "the revision is no expansion, or peerupgrade's plugin for Alembic is not active",
+            'add release = "NAME" and phase = "expand" to the revision',
+        )
+    if expansion.context.as_sql or expansion.context.connection is None:
+        raise change.refusal("that needs a look at the table", "run this revision without --sql")
+    return expansion, expansion.context.connection
+
+
+def _new_default(
+    change: ColumnChange, before: Column, given: str | None, *, converts: bool
+) -> str | None:
+    if before.default is None:
+        if given is not None:
+            raise change.refusal("it has no default to convert", "give the old column one first")
+        return None
+    if not before.is_required:
+        raise change.refusal(
+            "it has a default and allows NULL, so a trigger cannot tell which release inserts",
+            "make it NOT NULL first, or move the default to the model",
+        )
+    if given is None and converts:
+        raise change.refusal(f"it has the default {before.default}", "give the new `default`")
+    return before.default if given is None else given
+
+
+def _begin(expansion: Expansion, connection: sa.Connection, change: ColumnChange) -> None:
+    revision, sql = expansion.script.revision, work.statements(connection, change)
+    _check_others(Ledger.read(connection), change)
+    work.note(connection, revision, change)
+    if change.new:
+        sql.expand()
+        # A mistake in the SQL must show now, and not in a request or in the contraction.
+        values = ((sql.new, change.up), (sql.old, change.down), (sql.new, change.default or "NULL"))
+        for column, value in values:
+            sql.run(f"EXPLAIN UPDATE {sql.table} SET {column} = ({value})").all()
+    elif change.default is not None:
+        sql.set_old_default(change.default)
+    if expansion.at_once:
+        if change.new:
+            work.fill(sql)
+        work.contract(connection, revision, change)
+
+
+def _check_others(known: Ledger, change: ColumnChange) -> None:
+    """Refuse a change that shares a column or an index with one that is still in progress."""
+    for revision, other in work.in_progress(known):
+        is_same_table = other.old_name.table == change.old_name.table
+        if is_same_table and (_uses(change, other) or _uses(other, change)):
+            raise change.refusal(
+                f"revision {revision} is still changing {other.old_name}",
+                "make this change after the cluster has dropped that column",
+            )
+
+
+def _uses(change: ColumnChange, other: ColumnChange) -> bool:
+    indexed = [column for index in change.new_indexes for column in index.columns]
+    words = re.findall(r"\w+", f"{change.up} {change.down}")
+    return not {other.old, other.new}.isdisjoint([change.old, *indexed, *words])

@@ -1,0 +1,178 @@
+"""Decides whether a due contraction may run, and runs it. Everything here blocks its thread.
+
+A contraction cannot be undone, so all of this must hold:
+
+- Older releases are gone. That is noted once, and the revision's own delay counts from then.
+- Its backfills are complete, and its new columns are filled.
+- No member maps what it removes. The release that stops mapping a column has the same version as
+  the one before it, so each member notes its models in the database. After the last such member,
+  another bake time keeps the way back open.
+- It does not overtake a due contraction that concerns the same table or column.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import nullcontext
+
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from peerupgrade.core.data.contractions import Clearance, Wait
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.columns import work
+from peerupgrade.integrations.sql.columns.change import changes_of
+from peerupgrade.integrations.sql.fence import Fence
+from peerupgrade.integrations.sql.footprint import Name
+from peerupgrade.integrations.sql.history import History, Revision, State, operations
+from peerupgrade.integrations.sql.labels import CONTRACT
+from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
+from peerupgrade.integrations.sql.lock import exclusive
+from peerupgrade.integrations.sql.models import MappedColumn, existing, mapped_columns
+from peerupgrade.integrations.sql.steps import OF_CONTRACTION, dependency, due_footprint
+
+_log = logging.getLogger("peerupgrade")
+
+
+class _StillMappedError(Exception):
+    """Rolls back a contraction that has removed a mapped column."""
+
+
+class Contractions:
+    """The contractions of one database, as one process sees them."""
+
+    def __init__(self, engine: sa.Engine, history: History) -> None:
+        self._engine, self._history = engine, history
+
+    def _mapping(self, revision: Revision, known: Ledger) -> MappedColumn | None:
+        """Return a column that this process maps, and that the contraction removes."""
+        found = (Name(*one.split("\n")) for one in known.named(Note.REMOVES, revision.id))
+        lost = {*due_footprint(revision.script, known).lost, *found}
+        columns = mapped_columns(self._history.modules)
+        return min((column for column in columns if column.name.is_in(lost)), key=str, default=None)
+
+    def note_models(self, state: State, member: str) -> None:
+        """Tell the other members which contractions this one cannot live with."""
+        for revision in filter(state.owes, self._history.revisions):
+            column = self._mapping(revision, state.ledger)
+            if column and state.ledger.get(Note.MAPPED, revision.id, member) is None:
+                with self._engine.begin() as connection:
+                    ledger.write(connection, Note.MAPPED, revision.id, column, member)
+            elif not column and state.ledger.get(Note.MAPPED, revision.id, member):
+                with self._engine.begin() as connection:  # a named node has another release now
+                    ledger.erase(connection, revision.id, Note.MAPPED, name=member)
+                    ledger.write(connection, Note.MAPPED, revision.id, "", f"{member} before")
+
+    def note(self, revision: Revision, fence: Fence, kind: Note, now_ms: int) -> None:
+        """Note when something first became true of a due contraction."""
+        with self._engine.begin() as connection:
+            fence.enter(connection)
+            known = Ledger.read(connection)
+            if known.is_due(revision.id) and known.get(kind, revision.id) is None:
+                ledger.write(connection, kind, revision.id, now_ms)
+
+    def attempt(self, revision: Revision, fence: Fence, clearance: Clearance | None) -> Wait | None:
+        """Run a contraction, or return why it waits. A standalone node has no `clearance`."""
+        with self._engine.begin() as connection:
+            fence.enter(connection)
+            known = Ledger.read(connection)
+            if not known.is_due(revision.id):
+                return None
+            timing = self._timing(connection, revision, known, clearance) if clearance else None
+            wait = self._obstacle(revision, known) or timing
+        if wait is None:
+            try:
+                self._run(revision, fence)
+            except _StillMappedError as error:
+                wait = _still_mapped(column := error.args[0])
+                with self._engine.begin() as connection:
+                    ledger.write(connection, Note.REMOVES, revision.id, "", "\n".join(column.name))
+            except Exception as error:
+                error.add_note(f"That happened in the contraction {revision.id}.")
+                raise
+        return wait and about(revision, wait)
+
+    def _obstacle(self, revision: Revision, known: Ledger) -> Wait | None:
+        if column := self._mapping(revision, known):
+            return _still_mapped(column)
+        begun = known.named(Note.BACKFILL, revision.release).values()
+        is_open = known.get(Note.RELEASE, revision.release) == Filling.OPEN
+        if is_open or set(begun) - {COMPLETE} or work.unfilled(known, [revision.id]):
+            return Wait(
+                f"the backfills of {revision.release} are not complete in this database. Run a"
+                " release that still has this change and its backfills",
+                needs_operator=True,
+            )
+        own, ancestors = (
+            due_footprint(revision.script, known),
+            self._history.ancestry([revision.id]),
+        )
+        for earlier in self._history.revisions:
+            if earlier is not revision and earlier.id in ancestors and known.is_due(earlier.id):
+                if reason := dependency(revision.script, own, earlier.script, known):
+                    return Wait(f"it cannot overtake {earlier.id}, because {reason}")
+                if not own.is_complete or earlier.release == revision.release:
+                    return Wait(f"it follows {earlier.id}")
+        return None
+
+    def _timing(
+        self, connection: sa.Connection, revision: Revision, known: Ledger, clearance: Clearance
+    ) -> Wait | None:
+        models, unmapped_ms = (
+            known.named(Note.MAPPED, revision.id),
+            known.get(Note.UNMAPPED, revision.id),
+        )
+        for member in models.keys() - clearance.members:
+            unmapped_ms = str(clearance.now_ms)
+            ledger.erase(connection, revision.id, Note.MAPPED, name=member)
+            ledger.write(connection, Note.UNMAPPED, revision.id, unmapped_ms)
+        if present := sorted(models.keys() & clearance.members):
+            return _still_mapped(f"on {present[0]}, {models[present[0]]}")
+        cleared_ms = int(known.get(Note.CLEARED, revision.id) or clearance.now_ms)
+        waits = (
+            [Wait("it has a delay", cleared_ms + revision.delay_ms)] if revision.delay_ms else []
+        )
+        if unmapped_ms is not None:
+            until_ms = int(unmapped_ms) + clearance.bake_ms
+            waits.append(Wait("a release that maps the old column may still return", until_ms))
+        return next((wait for wait in waits if wait.until_ms > clearance.now_ms), None)
+
+    def _run(self, revision: Revision, fence: Fence) -> None:
+        with self._engine.connect() as connection:
+            context = self._history.context(connection)
+            # The fence lets one node work at a time, but only until the first commit.
+            commits = revision.phase == CONTRACT and revision.footprint.commits
+            with (
+                exclusive(connection) if commits else nullcontext(),
+                operations(context),
+                context.begin_transaction(_per_migration=True),
+            ):
+                fence.enter(connection)
+                known = Ledger.read(connection)
+                if not known.is_due(revision.id):
+                    return
+                if revision.phase == CONTRACT:
+                    self._upgrade(connection, revision)
+                for change in changes_of(known, revision.id):
+                    work.contract(connection, revision.id, change)
+                fence.enter(connection)
+                ledger.set_phase(connection, revision.id, CONTRACT)
+                ledger.erase(connection, revision.id, *OF_CONTRACTION)
+                work.restore_triggers(connection)
+        _log.info("The contraction %s has run.", revision.id)
+
+    def _upgrade(self, connection: sa.Connection, revision: Revision) -> None:
+        """Run a revision, and check the result, because its source may not show all it removes."""
+        mapped = existing(connection, mapped_columns(self._history.modules))
+        revision.script.module.upgrade(**self._history.arguments(revision.script))
+        if lost := mapped - existing(connection, mapped):
+            raise _StillMappedError(min(lost, key=str))
+
+
+def about(revision: Revision, wait: Wait) -> Wait:
+    """Return a wait whose reason names its contraction."""
+    return replace(wait, reason=f"the contraction {revision.id} waits, because {wait.reason}")
+
+
+def _still_mapped(what: object) -> Wait:
+    return Wait(f"{what}. Deploy a release without that attribute", needs_operator=True)

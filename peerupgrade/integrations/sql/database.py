@@ -1,0 +1,337 @@
+"""When a node works on its database: at its start, in the hooks of a raise, and to catch up.
+
+At each of these moments, the node reads what the database still needs, and does the part that is
+allowed. So it does not matter which hooks the store remembers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Sequence
+from hashlib import sha256
+from typing import TypeVar
+
+import sqlalchemy as sa
+from sqlalchemy.exc import OperationalError, SQLAlchemyError
+
+from peerupgrade.adapters.threads import in_thread
+from peerupgrade.boundary import boundary
+from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
+from peerupgrade.core.data.pace import Pace
+from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.requests import ReadSnapshot
+from peerupgrade.core.model.hooks import HookPhase, HookState
+from peerupgrade.core.model.versions import Version
+from peerupgrade.data.latency import LatencyMeter
+from peerupgrade.errors import UnavailableError
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.ahead import check_ahead, report_early
+from peerupgrade.integrations.sql.backfills import Registered
+from peerupgrade.integrations.sql.columns import work
+from peerupgrade.integrations.sql.contractions import Contractions, about
+from peerupgrade.integrations.sql.fence import Fence
+from peerupgrade.integrations.sql.history import History, Revision, State
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
+from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
+from peerupgrade.integrations.sql.lock import exclusive
+from peerupgrade.runtime.life.catching_up import read_clearance
+from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.hook_callbacks import StepContext
+from peerupgrade.wording.secrecy import masked
+
+_log = logging.getLogger("peerupgrade")
+
+_T = TypeVar("_T")
+
+_ANSWER_S = 10.0
+_ATTEMPTS = 5
+
+
+class SqlDatabase:
+    """The database of one `Schema`; see `runtime.program.databases.Database`."""
+
+    def __init__(self, node: Node, engine: sa.Engine, history: History, name: str) -> None:
+        self._node, self._engine, self._history, self.name = node, engine, history, name
+        self._contractions = Contractions(engine, history)
+        self.backfills: list[Registered] = []
+        self.latency = LatencyMeter()
+        self._prepared: tuple[object, Version | None] = (None, None)  # the run and its version
+
+    @property
+    def fingerprint(self) -> str:
+        """A short word that differs between releases whose contractions differ."""
+        contractions = sorted(one.id for one in self._history.revisions if one.contracts)
+        return sha256(repr(contractions).encode()).hexdigest()[:12]
+
+    def hook_name(self, phase: str) -> str:
+        """Return the name under which the store knows the hook of a phase."""
+        return f"{phase}-{self.name}" if self.name else phase
+
+    def _fence(self, epoch: int | None = None) -> Fence:
+        settings = self._node.settings
+        return Fence(None if settings.standalone else settings.cluster, epoch)
+
+    async def _connected(self, use: Callable[[sa.Connection], _T]) -> _T:
+        def run() -> _T:
+            with self._engine.connect() as connection:
+                result = use(connection)
+                connection.commit()
+                return result
+
+        return await in_thread(boundary()(run))
+
+    async def _state(self) -> State:
+        return await self._connected(self._history.state)
+
+    # --- before the program uses a version --------------------------------------------------------
+
+    async def prepare(self, acting: Version | None) -> None:
+        """Give the database what this process needs to serve."""
+        if self._node.settings.standalone:
+            await self._prepare_alone()
+            return
+        self._prepared = internals_of(self._node).process.run, acting
+        if (state := await self._state_at_start()) is not None:
+            check_ahead(self._node, self._history, state, acting)
+            await self._provide(state, acting)
+
+    async def switch(self, version: str, _previous: str | None) -> None:
+        """Prepare the database again before a node that has started switches to another version."""
+        run, acting = internals_of(self._node).process.run, self._node.scheme.parse(version)
+        if self._prepared[0] is run and self._prepared[1] != acting:
+            if (state := await self._state_at_start()) is not None:
+                await self._provide(state, acting)
+            self._prepared = run, acting
+
+    async def _state_at_start(self) -> State | None:
+        """Read the state. A database that is down stops only a release that has no gate."""
+        try:
+            async with asyncio.timeout(_ANSWER_S):
+                return await self._state()
+        except (SQLAlchemyError, TimeoutError) as error:
+            problem = f"the database {self._engine.url.database} cannot be read ({_brief(error)})"
+        if not self._node.settings.standalone and self._may_lack_columns():
+            hint = "start again when it answers; this release may need columns that are not filled"
+            raise UnavailableError(problem, hint=hint)
+        _log.warning(
+            "%s: Its schema is not checked, because %s.", self._node.settings.name, problem
+        )
+        return None
+
+    def _may_lack_columns(self) -> bool:
+        """Return True unless a raise has shown that all columns without a gate are filled."""
+        ungated = [one.version for one in self._history.revisions if one.footprint.uses_helpers]
+        ungated += [backfill.version for backfill in self.backfills if backfill.before_serving]
+        record = internals_of(self._node).membership.record
+        proven = record.acting if record is not None and record.raised_at_ms else None
+        return any(proven is None or version > proven for version in ungated)
+
+    async def _provide(self, state: State, acting: Version | None) -> None:
+        report_early(self._node, self.name, self._history, state, acting)
+        if not state.applied:
+            return
+        try:
+            await in_thread(self._fence().create, self._engine)
+            await in_thread(self._contractions.note_models, state, self._node.settings.name)
+        except SQLAlchemyError as error:
+            _log.warning("The tables of peerupgrade cannot be written (%s).", _brief(error))
+        for attempts_left in reversed(range(_ATTEMPTS)):
+            try:
+                await self._fill_up(state, acting)
+                break
+            except OperationalError as error:  # a table was locked, or another node was faster
+                if not attempts_left:
+                    raise
+                _log.warning("Trying again to prepare the database (%s).", _brief(error))
+            await asyncio.sleep(1)
+            state = await self._state()
+
+    async def _fill_up(self, state: State, acting: Version | None) -> None:
+        """Expand and fill whatever no closed gate keeps this release from using."""
+        revisions, fence = self._history.revisions, self._fence()
+        versions = {one.version for one in revisions} | {one.version for one in self.backfills}
+        active = {version for version in versions if acting is not None and version <= acting}
+        backfills = [one for one in self.backfills if one.version in active or one.is_ungated()]
+        used = active | {backfill.version for backfill in backfills}
+        # A developer decides when to apply a revision, which may be only half written.
+        missing = [
+            revision
+            for revision in filter(state.lacks, revisions if fence.cluster else ())
+            if revision.phase == EXPAND
+            if revision.version in used or revision.footprint.uses_helpers
+        ]
+        if missing or work.unfilled(state.ledger, state.applied):
+            _log.warning("%s: Adding and filling new columns first.", self._node.settings.name)
+            await self._expand(missing, fence)
+            state = await self._state()
+        for backfill in sorted(backfills, key=lambda one: one.version):
+            if backfill.is_owed(state) and not await self._has_run_unrecorded(backfill, state):
+                _log.warning(
+                    "Running the backfill %s, whose columns are needed now.", backfill.name
+                )
+                await backfill.run(self._engine.url, fence, self._pace(), self.latency)
+        with_backfills = {backfill.version for backfill in self.backfills}
+        for revision in revisions:
+            filling = Filling.DONE if revision.version in with_backfills else Filling.NONE_KNOWN
+            is_open = state.ledger.get(Note.RELEASE, revision.release) in {
+                Filling.OPEN,
+                Filling.NONE_KNOWN,
+            } - {filling}
+            if is_open and revision.version in active and not revision.is_retired:
+                await self._write(Note.RELEASE, revision.release, filling)
+
+    async def _write(self, kind: Note, subject: str, value: str, name: str = "") -> None:
+        def write(connection: sa.Connection) -> None:
+            self._fence().enter(connection)
+            ledger.write(connection, kind, subject, value, name)
+
+        await self._connected(write)
+
+    async def _has_run_unrecorded(self, backfill: Registered, state: State) -> bool:
+        """Return True, and record it, if the store shows that an older peerupgrade has run it."""
+        if not backfill.is_unrecorded(state) or self._node.settings.standalone:
+            return False
+        reply = await internals_of(self._node).started.ports.store.call(ReadSnapshot())
+        if not isinstance(reply, SnapshotRead):
+            raise UnavailableError(f"only the store knows if the backfill {backfill.name} has run")
+        hook = HookState(HookPhase.BEFORE, backfill.version, backfill.name)
+        if has_run := reply.snapshot.steps.get(hook.key, hook).finished:
+            await self._write(Note.BACKFILL, backfill.release, COMPLETE, backfill.name)
+        return has_run
+
+    def _pace(self) -> Pace:
+        settings = self._node.settings
+        return Pace(full=settings.conversion_pace == "full" or settings.standalone)
+
+    async def _expand(self, missing: Sequence[Revision], fence: Fence) -> None:
+        """Apply revisions and fill new columns, under the lock that Alembic's commands use."""
+        is_cancelled = False
+
+        def pause(seconds: float) -> None:
+            if is_cancelled:
+                raise InterruptedError
+            time.sleep(seconds)
+
+        def expand(connection: sa.Connection) -> None:
+            context = self._history.context(connection)
+            with exclusive(connection):
+                for revision in missing:
+                    self._history.apply(connection, revision.id, fence)
+                own = (revision.id for revision in self._history.revisions)
+                work.fill_all(context, work.unfilled(Ledger.read(connection), own), pause)
+
+        try:
+            await self._connected(expand)
+        finally:
+            is_cancelled = True
+
+    async def _prepare_alone(self) -> None:
+        state = await self._state_at_start()
+        if state is None or not state.ledger.phases:
+            return
+        due = [one for one in self._history.revisions if state.ledger.is_due(one.id)]
+        if state.clusters:
+            _log.warning(
+                "This node stands alone, and changes nothing in the database %s, which belongs to"
+                " the cluster %s. If it is a copy, run there: DELETE FROM peerupgrade_fence",
+                *(self._engine.url.database, min(state.clusters)),
+            )
+            return
+        await in_thread(self._fence().create, self._engine)
+        await self._fill_up(state, self._node.scheme.parse(self._node.settings.installed))
+        for revision in due:
+            if wait := await in_thread(self._contractions.attempt, revision, self._fence(), None):
+                _log.warning("%s", wait.reason)
+
+    # --- the hooks of a raise ---------------------------------------------------------------------
+
+    async def _apply(self, revision: Revision, fence: Fence) -> None:
+        await self._connected(
+            lambda connection: self._history.apply(connection, revision.id, fence)
+        )
+
+    async def expand(self, revisions: Sequence[Revision], hook: StepContext) -> None:
+        """Apply the expansions of a version before the acting version rises to it."""
+        fence = self._fence(hook.epoch)
+        await in_thread(fence.create, self._engine)
+        for number, revision in enumerate(revisions, 1):
+            if revision.footprint.uses_helpers:
+                await self._expand([revision], fence)
+            else:
+                await self._apply(revision, fence)
+            await hook.save(revision.id, done=number, total=len(revisions))
+
+    async def fill(self, backfill: Registered, hook: StepContext) -> None:
+        """Run a backfill before the acting version rises."""
+        fence = self._fence(hook.epoch)
+        await in_thread(fence.create, self._engine)
+        if not backfill.is_over(state := await self._state()):
+            first = hook.checkpoint if backfill.is_unrecorded(state) else None
+            await backfill.run(self._engine.url, fence, self._pace(), self.latency, hook, first)
+
+    async def contract(self, revisions: Sequence[Revision], hook: StepContext) -> None:
+        """Run the contractions of a version after the raise. `catch_up` gets those that wait."""
+        fence, version = self._fence(hook.epoch), revisions[0].version
+        await in_thread(fence.create, self._engine)
+        lookout = Lookout(self.name, self.fingerprint)
+        clearance = await read_clearance(internals_of(self._node).started, lookout)
+        for revision in revisions:
+            await self._apply(revision, fence)
+        await self._fill_up(state := await self._state(), version)
+        if clearance.is_divided:
+            await hook.save(None, done=len(revisions), total=len(revisions))
+            return
+        # This raise also shows that the releases before earlier contractions are gone.
+        ancestors = self._history.ancestry(revision.id for revision in revisions)
+        for revision in filter(state.owes, self._history.revisions):
+            if revision.id in ancestors and revision.version <= version:
+                await self._note(revision, fence, Note.CLEARED, clearance)
+        for number, revision in enumerate(revisions, 1):
+            await in_thread(self._contractions.attempt, revision, fence, clearance)
+            await hook.save(revision.id, done=number, total=len(revisions))
+
+    async def _note(
+        self, revision: Revision, fence: Fence, kind: Note, clearance: Clearance
+    ) -> None:
+        await in_thread(self._contractions.note, revision, fence, kind, clearance.now_ms)
+
+    # --- catching up ------------------------------------------------------------------------------
+
+    async def catch_up(self, clearance: Clearance) -> Wait | None:
+        """Run the contractions that are due, although no hook is."""
+        if not self._history.revisions:
+            return None
+        state = await self._state()
+        await self._provide(state, internals_of(self._node).membership.operating)
+        waits = [
+            await self._catch_up_on(revision, state, clearance)
+            for revision in filter(state.owes, self._history.revisions)
+            if revision.version <= clearance.data
+        ]
+        return min(filter(None, waits), key=_urgency, default=None)
+
+    async def _catch_up_on(
+        self, revision: Revision, state: State, clearance: Clearance
+    ) -> Wait | None:
+        fence = self._fence(clearance.epoch)
+        if (revision.version, self.hook_name(CONTRACT)) in clearance.skipped:
+            await self._note(revision, fence, Note.SKIPPED, clearance)
+            return None
+        is_cleared = state.ledger.get(Note.CLEARED, revision.id) is not None
+        if wait := clearance.halt or (None if is_cleared else clearance.doubt):
+            return about(revision, wait)
+        if not is_cleared:
+            if state.lacks(revision):
+                await self._expand([revision], fence)
+            await self._note(revision, fence, Note.CLEARED, clearance)
+        return await in_thread(self._contractions.attempt, revision, fence, clearance)
+
+
+def _urgency(wait: Wait) -> tuple[bool, bool, int]:
+    return not wait.needs_operator, not wait.until_ms, wait.until_ms
+
+
+def _brief(error: Exception) -> str:
+    return masked(str(error).partition("\n")[0]) or "it does not answer"

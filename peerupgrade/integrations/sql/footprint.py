@@ -1,0 +1,270 @@
+"""Reads from a revision's source what it removes, adds and alters.
+
+The revision is not run, not even without a database, because it may have other effects. The reader
+follows constants, loops over constants, `batch_alter_table`, the module's own functions and common
+SQL. It misses names that are computed in other ways, and then says that its result is incomplete.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from alembic.script import Script
+
+_UNKNOWN = "_unknown_"  # stands for a value that only running the revision would tell
+_NAME = r"(?:IF\s+(?:NOT\s+)?EXISTS\s+)?(?:ONLY\s+)?([\w.]+)"
+_KIND = (
+    r"(?:TABLE|(?:MATERIALIZED\s+)?VIEW|INDEX(?:\s+CONCURRENTLY)?|TRIGGER|FUNCTION|TYPE|SEQUENCE)"
+)
+_DROP = re.compile(rf"\bDROP\s+{_KIND}\s+{_NAME}((?:\s*,\s*[\w.]+)*)", re.IGNORECASE)
+_CREATE = re.compile(
+    rf"\bCREATE\s+(?:OR\s+REPLACE\s+|UNIQUE\s+)?({_KIND})\s+{_NAME}", re.IGNORECASE
+)
+_ALTER = re.compile(rf"\bALTER\s+TABLE\s+{_NAME}([^;]*)", re.IGNORECASE)
+_ACTION = re.compile(
+    rf"(?:^|,)\s*(ADD|DROP|ALTER|RENAME)\s+(?:(COLUMN|CONSTRAINT|TO)\s+)?{_NAME}(?:\s+TO\s+(\w+))?",
+    re.IGNORECASE,
+)
+_NAMED = re.compile(r"(create|drop)_(index|foreign_key|primary_key|\w*constraint)")
+
+
+class Name(NamedTuple):
+    """A column; or, without `column`, a whole table or another object, such as an index."""
+
+    table: str
+    column: str = ""
+
+    @classmethod
+    def of(cls, table: object, column: object = "", schema: object = None) -> Name:
+        """Return a name in lower case, and without the default schema."""
+        whole = f"{schema}.{table}" if schema else str(table)
+        return cls(re.sub(r"^(public|main)\.", "", whole.lower()), str(column).lower())
+
+    def is_in(self, names: set[Name]) -> bool:
+        """Return True if `names` has this name or its whole table."""
+        return self in names or Name(self.table) in names
+
+    def __str__(self) -> str:
+        return f"{self.table}.{self.column}" if self.column else self.table
+
+
+@dataclass(slots=True)
+class Footprint:
+    """What a revision does to a schema.
+
+    Attributes:
+        words: The words in the strings of the revision, in lower case.
+        sql_words: Those in the statements that it executes itself.
+        variables: The names of the variables that it reads.
+        is_complete: False if it changes something whose name is not known.
+    """
+
+    removed: set[Name] = field(default_factory=set)
+    added: set[Name] = field(default_factory=set)
+    altered: set[Name] = field(default_factory=set)
+    words: set[str] = field(default_factory=set)
+    sql_words: set[str] = field(default_factory=set)
+    variables: set[str] = field(default_factory=set)
+    has_trigger: bool = False
+    commits: bool = False
+    uses_helpers: bool = False
+    is_complete: bool = True
+
+    @property
+    def lost(self) -> set[Name]:
+        """What is gone afterwards."""
+        return self.removed - self.added
+
+    def mentions(self, name: Name) -> bool:
+        """Return True if the revision's strings contain the table and the column of `name`."""
+        return {name.table.rpartition(".")[2], name.column} - {""} <= self.words
+
+    def clash_with(self, earlier: Footprint) -> Name | None:
+        """Return something for whose sake this revision cannot overtake an earlier one."""
+        changed = earlier.removed | earlier.added
+        clashes = [name for name in self.removed | self.added | self.altered if name.is_in(changed)]
+        return min([*clashes, *filter(earlier.mentions, self.removed)], default=None)
+
+
+def footprint_of(script: Script) -> Footprint:
+    """Return what a revision's `upgrade` does, as far as its source tells."""
+    try:
+        tree = ast.parse(Path(script.path).read_bytes())
+    except (OSError, SyntaxError, ValueError):  # only its bytecode is deployed
+        return Footprint(is_complete=False)
+    return _Reader(tree, vars(script.module)).footprint
+
+
+class _Batch(NamedTuple):
+    table: object
+    schema: object
+
+
+class _Reader:
+    def __init__(self, tree: ast.Module, variables: dict[str, Any]) -> None:
+        self.footprint = found = Footprint()
+        self._values = dict(variables)
+        self._functions = {one.name: one for one in tree.body if isinstance(one, ast.FunctionDef)}
+        self._is_ours = any(
+            isinstance(node, ast.Import | ast.ImportFrom) and "peerupgrade" in ast.unparse(node)
+            for node in ast.walk(tree)
+        )
+        if upgrade := self._functions.pop("upgrade", None):
+            self._visit(upgrade)
+        for names in (found.removed, found.added, found.altered):
+            unknown = {name for name in names if _UNKNOWN in str(name)}
+            found.is_complete &= not unknown
+            names.difference_update(unknown)
+
+    def _value(self, node: ast.AST) -> Any:
+        match node:
+            case ast.Constant(value):
+                return value
+            case ast.Name(name):
+                known = self._values.get(name, _UNKNOWN)
+                return known if isinstance(known, str | list | tuple | None) else _UNKNOWN
+            case ast.List(items) | ast.Tuple(items):
+                return [self._value(item) for item in items]
+            case ast.JoinedStr(parts):
+                return "".join(str(self._value(part)) for part in parts)
+            case ast.FormattedValue(inner):
+                return self._value(inner)
+            case ast.Call(args=[first, *_]) if _called(node) in ("text", "DDL", "Column", "f"):
+                return self._value(first)
+        return _UNKNOWN
+
+    def _bind(self, target: ast.AST | None, value: object) -> None:
+        if isinstance(target, ast.Name):
+            self._values[target.id] = value
+        elif isinstance(target, ast.Tuple):
+            values = iter(value if isinstance(value, list | tuple) else ())
+            for item in target.elts:
+                self._bind(item, next(values, _UNKNOWN))
+
+    def _visit(self, node: ast.AST) -> None:
+        match node:
+            case ast.Expr(ast.Constant()):  # a docstring
+                return
+            case ast.For(target, items, body):
+                self._visit(items)
+                self._loop(target, self._value(items), body)
+                return
+            case ast.Assign([target], value):
+                self._bind(target, self._value(value))
+            case ast.withitem(ast.Call() as call, name) if _called(call) == "batch_alter_table":
+                given = self._arguments(call, "table_name", "schema")
+                self._bind(name, _Batch(given.get("table_name"), given.get("schema")))
+            case ast.Name(name, ast.Load()):
+                self.footprint.variables.add(name)
+                if isinstance(known := self._values.get(name), str | list | tuple | dict | set):
+                    self.footprint.words |= _words(str(known))
+            case ast.Constant(str(text)):
+                self.footprint.words |= _words(text)
+            case ast.Call():
+                self._call(node)
+            case _:
+                pass
+        for child in ast.iter_child_nodes(node):
+            self._visit(child)
+
+    def _loop(self, target: ast.AST, values: object, body: list[ast.stmt]) -> None:
+        for value in values if isinstance(values, list | tuple) else [_UNKNOWN]:
+            self._bind(target, value)
+            for statement in body:
+                self._visit(statement)
+
+    def _arguments(self, call: ast.Call, *names: str) -> dict[str, Any]:
+        given = {str(keyword.arg): self._value(keyword.value) for keyword in call.keywords}
+        values = [self._value(argument) for argument in call.args]
+        owner = self._value(call.func.value) if isinstance(call.func, ast.Attribute) else None
+        if isinstance(owner, _Batch) and "table_name" in names:
+            values, given["schema"] = [owner.table, *values], owner.schema
+        return dict(zip(names, values, strict=False)) | given
+
+    def _call(self, call: ast.Call) -> None:
+        found, called = self.footprint, _called(call)
+        if isinstance(call.func, ast.Name) and (function := self._functions.pop(called, None)):
+            outer, names = self._values, [one.arg for one in function.args.args]
+            self._values = outer | dict.fromkeys(names, _UNKNOWN) | self._arguments(call, *names)
+            self._visit(function)
+            self._values, self._functions[called] = outer, function
+        elif called in ("execute", "exec_driver_sql"):
+            self._sql(str(self._arguments(call, "sqltext").get("sqltext", _UNKNOWN)))
+        elif named := _NAMED.fullmatch(called):
+            given = self._arguments(call, "name")
+            name = given.get("name") or given.get("index_name") or given.get("constraint_name")
+            (found.added if named[1] == "create" else found.removed).add(Name.of(name or _UNKNOWN))
+        else:
+            found.commits |= called == "autocommit_block"
+            found.uses_helpers |= self._is_ours and called in ("replace_column", "remove_column")
+            self._operation(called, self._arguments(call, "table_name", "column_name"))
+
+    def _operation(self, called: str, given: dict[str, Any]) -> None:
+        found, schema = self.footprint, given.get("schema")
+        first = given.get("table_name") or given.get("old_table_name", _UNKNOWN)
+        second = given.get("column_name") or given.get("column") or given.get("new_table_name")
+        table, column = Name.of(first, "", schema), Name.of(first, second or _UNKNOWN, schema)
+        match called:
+            case "create_table":
+                found.added.add(table)
+            case "drop_table":
+                found.removed.add(table)
+            case "rename_table":
+                self._rename(table, Name.of(second, "", schema))
+            case "add_column":
+                found.added.add(column)
+            case "drop_column":
+                found.removed.add(column)
+            case "alter_column" if given.get("new_column_name"):
+                self._rename(column, Name.of(first, given["new_column_name"], schema))
+            case "alter_column":
+                found.altered.add(column)
+            case _:
+                pass
+
+    def _rename(self, old: Name, new: Name) -> None:
+        self.footprint.removed.add(old)
+        self.footprint.added.add(new)
+
+    def _sql(self, sql: str) -> None:
+        found = self.footprint
+        found.is_complete &= sql != _UNKNOWN
+        sql = re.sub(r"'[^']*'|--[^\n]*|/\*.*?\*/|[\"`]", "", sql, flags=re.DOTALL)
+        found.sql_words |= _words(sql)
+        for first, others in _DROP.findall(sql):
+            found.removed.update(map(Name.of, re.findall(r"[\w.]+", f"{first} {others}")))
+        for kind, name in _CREATE.findall(sql):
+            found.has_trigger |= kind.upper() == "TRIGGER"
+            if name.upper() != "ON":  # an index need not have a name
+                found.added.add(Name.of(name))
+        for verb, name, new in _actions(sql):
+            if verb == "RENAME":
+                self._rename(name, new)
+            else:
+                {"ADD": found.added, "DROP": found.removed, "ALTER": found.altered}[verb].add(name)
+
+
+def _actions(sql: str) -> Iterator[tuple[str, Name, Name]]:
+    """Yield the verb, the object and its new name for each part of an ALTER TABLE."""
+    for table, actions in _ALTER.findall(sql):
+        for verb, kind, name, new in _ACTION.findall(actions):
+            if kind.upper() == "TO":
+                yield verb.upper(), Name.of(table), Name.of(name)
+            elif kind.upper() == "CONSTRAINT":
+                yield verb.upper(), Name.of(name), Name.of(new)
+            elif name.upper() not in ("CHECK", "UNIQUE", "PRIMARY", "FOREIGN"):
+                yield verb.upper(), Name.of(table, name), Name.of(table, new)
+
+
+def _called(call: ast.Call) -> str:
+    return str(getattr(call.func, "attr", "") or getattr(call.func, "id", ""))
+
+
+def _words(text: str) -> set[str]:
+    return set(re.findall(r"\w+", text.lower()))

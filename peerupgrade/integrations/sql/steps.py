@@ -1,0 +1,219 @@
+"""Turns Alembic's steps into ones that postpone contractions, and keep the ledger.
+
+A postponed contraction counts as applied in `alembic_version`, so any revision can follow it. Later
+revisions overtake it, unless they change the same table or column.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any
+
+import sqlalchemy as sa
+from alembic.util import CommandError, to_tuple
+
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.columns import work
+from peerupgrade.integrations.sql.columns.change import changes_of
+from peerupgrade.integrations.sql.columns.operations import RUNNING, Expansion
+from peerupgrade.integrations.sql.footprint import Footprint, Name, footprint_of
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, label
+from peerupgrade.integrations.sql.ledger import DUE, Filling, Ledger, Note
+
+if TYPE_CHECKING:
+    from alembic.runtime.migration import MigrationContext, RevisionStep
+    from alembic.script import Script, ScriptDirectory
+
+log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
+
+OF_CONTRACTION = (Note.REMOVES, Note.CLEARED, Note.MAPPED, Note.UNMAPPED, Note.SKIPPED)
+
+
+def due_footprint(script: Script, known: Ledger) -> Footprint:
+    """Return what is left to do of a revision that is a contraction, or has changed columns."""
+    if label(script)[1] == CONTRACT:
+        return footprint_of(script)
+    left = Footprint()
+    for change in changes_of(known, script.revision):
+        left.removed.add(change.old_name)
+        if not change.is_filled:
+            left.added |= {Name.of(index.name) for index in change.new_indexes}
+        if change.new:
+            left.altered.add(change.new_name)
+        left.words |= {change.table.lower(), change.old.lower(), change.new.lower()}
+    return left
+
+
+def dependency(script: Script, own: Footprint, earlier: Script, known: Ledger) -> str:
+    """Say why a revision cannot overtake a due contraction; "" if it can."""
+    if label(earlier)[1] == CONTRACT and earlier.revision in to_tuple(script.dependencies, ()):
+        return "it names that revision in depends_on"
+    left = due_footprint(earlier, known)
+    # The triggers of a replaced column need its type, its default and NOT NULL as they are.
+    clash = own.clash_with(left) or min(own.altered & left.altered, default=None)
+    return "" if clash is None else f"both concern {clash}"
+
+
+class Steps:
+    """Adapts the steps of one command. In a new database, nothing is postponed."""
+
+    def __init__(
+        self, context: MigrationContext, scripts: ScriptDirectory, *, is_new: bool = False
+    ) -> None:
+        self._context, self._scripts, self._is_new = context, scripts, is_new
+        self._connection = None if context.as_sql else context.connection
+
+    def _ledger(self) -> Ledger:
+        return Ledger({}, {}) if self._connection is None else Ledger.read(self._connection)
+
+    def upgrading(
+        self, steps: Sequence[RevisionStep], enter: Callable[[str], None] = lambda _: None
+    ) -> None:
+        """Adapt the steps of an upgrade. `enter` is called with the revision before each."""
+        for step in steps:
+            if label(step.revision)[1] or not self._is_new:
+                run = partial(self._upgrade, step.revision, step.migration_fn, enter)
+                step.migration_fn = wraps(step.migration_fn)(run)  # Alembic logs the name
+
+    def _upgrade(
+        self,
+        script: Script,
+        upgrade: Callable[..., None],
+        enter: Callable[[str], None],
+        /,
+        **options: Any,
+    ) -> None:
+        enter(script.revision)
+        context, revision, (release, phase) = self._context, script.revision, label(script)
+        own = footprint_of(script)
+        ledger.create(context)
+        if phase == CONTRACT and not self._is_new:
+            message = "Revision %s is left to the cluster: it runs once all nodes act at %s"
+            log.info(message, revision, release)
+            self._warn_of_required(script, own)
+            phase = DUE
+        else:
+            with self._overtaking(script, own), self._expanding(script):
+                upgrade(**options)
+        if phase == EXPAND and self._is_new and own.uses_helpers:
+            phase = CONTRACT
+        if phase:
+            ledger.set_phase(context, revision, phase)
+        if phase == EXPAND and (own.added or not own.uses_helpers):
+            filling = Filling.NEEDLESS if self._is_new else Filling.OPEN
+            ledger.write(context, Note.RELEASE, release, filling)
+        if phase or not own.lost:
+            parents = (*to_tuple(script.down_revision, ()), *to_tuple(script.dependencies, ()))
+            ledger.write(context, Note.PARENTS, revision, "\n".join(parents))
+
+    @contextmanager
+    def _expanding(self, script: Script, *, reverts: bool = False) -> Iterator[None]:
+        is_expansion = label(script)[1] == EXPAND
+        expansion = Expansion(self._context, script, self._is_new, reverts)
+        token = RUNNING.set(expansion if is_expansion else None)
+        try:
+            yield
+        finally:
+            RUNNING.reset(token)
+        if self._connection is not None:
+            work.restore_triggers(self._connection)
+
+    @contextmanager
+    def _overtaking(self, script: Script, own: Footprint) -> Iterator[None]:
+        """Let a revision run before the due contractions, or refuse it."""
+        known = self._ledger()
+        ancestors = self._scripts.iterate_revisions(script.revision, "base", inclusive=True)
+        due = [earlier for earlier in ancestors if known.is_due(earlier.revision)]
+        for earlier in due:
+            if reason := dependency(script, own, earlier, known):
+                raise CommandError(
+                    f"Revision {script.revision} cannot run before the cluster has finished"
+                    f" revision {earlier.revision}, because {reason}. {_remedy(earlier)}"
+                )
+        unfilled = work.unfilled(known, (earlier.revision for earlier in due))
+        needed = [one for one in unfilled if own.mentions(one[1].new_name) or not own.is_complete]
+        work.fill_all(self._context, needed)
+        try:
+            yield
+        except Exception as error:
+            if due and isinstance(error, sa.exc.DBAPIError):
+                error.add_note(
+                    f"Revision {script.revision} may depend on revision {due[0].revision}, which"
+                    f" the cluster has not finished yet. {_remedy(due[0])}"
+                )
+            raise
+
+    def _warn_of_required(self, script: Script, own: Footprint) -> None:
+        """Warn of a NOT NULL column that a contraction drops without any expansion before it."""
+        release = label(script)[0]
+        if self._connection is None or (release, EXPAND) in map(
+            label, self._scripts.walk_revisions()
+        ):
+            return
+        inspector = sa.inspect(self._connection)
+        for name in sorted(own.lost):
+            for column in (
+                inspector.get_columns(name.table) if inspector.has_table(name.table) else ()
+            ):
+                if (
+                    column["name"] == name.column
+                    and not column["nullable"]
+                    and not column["default"]
+                ):
+                    log.warning(
+                        "%s stays NOT NULL until then, so a release that no longer writes it cannot"
+                        " insert rows. Use remove_column with a default instead.",
+                        name,
+                    )
+
+    def fill(self) -> None:
+        """Fill new columns at the end of an upgrade, unless that would keep their tables locked."""
+        if self._connection is None:
+            return
+        was_idle = not self._connection.in_transaction()
+        revisions = reversed([script.revision for script in self._scripts.walk_revisions()])
+        unfilled = work.unfilled(self._ledger(), revisions)
+        if work.may_commit(self._context):
+            work.fill_all(self._context, unfilled)
+        elif unfilled:
+            log.info("New columns are filled when the node starts, because env.py owns the commit")
+        if was_idle:  # Alembic would not commit a later command in a transaction that was left open
+            self._connection.commit()
+
+    def downgrading(self, steps: Sequence[RevisionStep]) -> None:
+        """Adapt the steps of a downgrade, so that it reverts only what has run."""
+        for step in steps:
+            script = step.revision
+            is_postponed = label(script)[1] == CONTRACT or footprint_of(script).uses_helpers
+            if self._connection is None and is_postponed:
+                raise CommandError(
+                    f"--sql cannot revert the contraction {script.revision}, because only the"
+                    " database knows whether the cluster has run it: run this downgrade without"
+                    " --sql"
+                )
+            run = partial(self._downgrade, script, step.migration_fn)
+            step.migration_fn = wraps(step.migration_fn)(run)
+
+    def _downgrade(self, script: Script, downgrade: Callable[..., None], /, **options: Any) -> None:
+        context, revision, (release, phase) = self._context, script.revision, label(script)
+        known = self._ledger()
+        ledger.create(context)
+        if known.phases.get(revision) != DUE:
+            with self._expanding(script, reverts=True):
+                downgrade(**options)
+        if self._connection is not None:
+            work.revert(self._connection, revision)
+        ledger.set_phase(context, revision, "")
+        ledger.erase(context, revision, Note.PARENTS, *OF_CONTRACTION)
+        if phase == EXPAND:
+            ledger.erase(context, release, Note.BACKFILL)
+
+
+def _remedy(due: Script) -> str:
+    return (
+        "Deploy it after that. For a database that is catching up, run `alembic upgrade"
+        f" {due.revision}`, start the application, and then repeat this command."
+    )
