@@ -95,6 +95,8 @@ _HOMES = {
 
 def __getattr__(name: str) -> Any:
     # Heavy dependencies are only imported when a name that needs them is used.
+    if name == "testing":
+        return import_module("peerupgrade.testing")
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if name in EXPORTS:

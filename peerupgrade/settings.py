@@ -103,7 +103,7 @@ class Settings:
             NODE,
             "The node has no cluster, as in tests and on a laptop. It uses no store, file or port,"
             " all its gates are open, and its collections are in memory. Never use it in"
-            " production.",
+            " production. An agent refuses it.",
             level=levels.ANY,
         ),
     ] = False
@@ -399,7 +399,7 @@ class Settings:
                 "the token has blanks around it, or characters that are not printable",
                 hint="create one with: openssl rand -hex 32",
             )
-        if self.listen:
+        if self.listen and not self.standalone:
             host, _ = split_address(self.listen)
             if not (self.certificate or self.insecure_http or is_loopback(host)):
                 texts.warn_once(
@@ -475,12 +475,14 @@ class Settings:
 
     def _missing(self) -> Iterator[ConfigError]:
         """Yield an error for each missing setting, including those that other settings require."""
-        if not (self.name or self.ephemeral):
+        if not (self.name or self.ephemeral or self.standalone):
             yield ConfigError("the node has no name", hint='give name="n1"')
         if not (self.installed or self.has_changes):
             yield ConfigError(
                 "the node has no version", hint='give installed="1.0", or a list of changes'
             )
+        if self.standalone:  # it opens no port, so a laptop needs none of production's secrets
+            return
         if self.listen and not self.token and not is_loopback(split_address(self.listen)[0]):
             yield ConfigError(
                 f"listen is {self.listen}, which other machines can reach, but there is no token",

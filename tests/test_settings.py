@@ -73,6 +73,7 @@ def test_a_set_of_changes_is_refused(kind):
 # --- copies ---------------------------------------------------------------------------------------
 
 EXAMPLES = {
+    "standalone": {"standalone": True, "installed": "1.0"},
     "plain": GIVEN,
     "version 0": {"name": "a", "installed": "0"},
     "no changes yet": {"name": "a", "changes": []},

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from functools import partial
 
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 
 class BoottimeClock:
@@ -15,7 +15,7 @@ class BoottimeClock:
     """
 
     # The seconds since boot. A system without such a clock uses its monotonic clock instead.
-    now_s = staticmethod(partial(time.clock_gettime, _CLOCK))
+    now_s = staticmethod(time.monotonic if _CLOCK is None else partial(time.clock_gettime, _CLOCK))
 
 
 def unix_ms() -> int:

@@ -12,7 +12,6 @@ the old one are then unknown.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import shlex
 import struct
@@ -21,6 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from peerupgrade.adapters.posix import IS_POSIX
 from peerupgrade.adapters.replacing import open_draft
 from peerupgrade.compat import first_format
 from peerupgrade.core.messages.effects import PersistedState
@@ -28,6 +28,9 @@ from peerupgrade.errors import ConfigError, DataError, DiskError
 from peerupgrade.reading import bounded
 from peerupgrade.reading.texts import warn_once
 from peerupgrade.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
+
+if IS_POSIX:
+    import fcntl
 
 WORKER_LOCK = "worker.lock"  # a worker of a web server reserves its state directory with this file
 _FILE = "state"

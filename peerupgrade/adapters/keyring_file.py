@@ -7,7 +7,6 @@ keys: a mistake in an editor must not stop the gossip of a cluster.
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 import stat
@@ -17,12 +16,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeAlias
 
+from peerupgrade.adapters.posix import IS_POSIX
 from peerupgrade.adapters.replacing import copy_access
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
 from peerupgrade.reading.texts import decode, entries
 from peerupgrade.wire.keyring import Key, Keyring
 from peerupgrade.wording.secrecy import keep_secret
+
+if IS_POSIX:
+    import fcntl
 
 _log = logging.getLogger(__name__)
 

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, get_args
 
+from peerupgrade.adapters.posix import IS_POSIX, unsupported
 from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
 from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
@@ -54,7 +55,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     buffer_stdout()
     keep_options({})
     words = list(sys.argv[1:] if argv is None else argv)
-    if words[:1] == ["node"]:
+    if words[:1] == ["node"] and IS_POSIX:
         from peerupgrade.agent.program.signals import hold_requests
 
         hold_requests()  # before the slow imports
@@ -233,6 +234,8 @@ def _report_error(error: PeerUpgradeError) -> int:
 def _report_bug(error: Exception) -> int:
     if _debugging():
         sys.excepthook(type(error), error, error.__traceback__)
+    if not IS_POSIX:  # the command has probably used something that Windows lacks
+        return _report_error(unsupported("this command"))
     text = masked(" ".join(f"{type(error).__name__}: {error}".split()))
     print(
         f"peerupgrade: internal error, please report this bug: {text};"

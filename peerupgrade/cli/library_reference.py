@@ -34,7 +34,14 @@ IMPORTED = {
     "peerupgrade.integrations.arq": ("NodeJobs",),
     "peerupgrade.integrations.faststream": ("node_middleware", "watch_queues"),
     "peerupgrade.integrations.alembic": ("Schema", "replace_column", "remove_column"),
-    "peerupgrade.testing": ("Cluster", "rolling", "Installed", "VirtualTimeLoop"),
+    "peerupgrade.testing": (
+        "stand_alone",
+        "acting_at",
+        "Cluster",
+        "rolling",
+        "Installed",
+        "VirtualTimeLoop",
+    ),
 }
 # Class -> classes that users only get from its methods, as "module:name".
 _RETURNED = {

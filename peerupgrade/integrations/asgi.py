@@ -85,19 +85,22 @@ class NodeMiddleware:
         """Start the node on the first request, for a server that sends no lifespan events.
 
         Return a future that is done once the node may serve, or None if the program has started the
-        node itself.
+        node itself, or need not start it.
         """
         loop = asyncio.get_running_loop()
         if self._starting is not None and self._starting.get_loop() is loop:
             return self._starting
         if self._node.is_running:  # the program itself runs it
             return None
-        log.warning(
-            "the server sends no lifespan events, so node %s starts with the first request: turn"
-            " lifespan events on, or run the node in the outer application. Tests need"
-            " `with TestClient(app)`",
-            self._node.settings.name,
-        )
+        if not self._node.settings.standalone:
+            log.warning(
+                "the server sends no lifespan events, so node %s starts with the first request:"
+                " turn lifespan events on, or run the node in the outer application. Tests need"
+                " `with TestClient(app)`",
+                self._node.settings.name,
+            )
+        elif not self._internals.application.switches.has_callbacks:
+            return None
         self._starting = starting = loop.create_future()
         self._keeper = loop.create_task(self._keep(starting))
         return starting

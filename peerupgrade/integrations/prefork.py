@@ -11,25 +11,28 @@ version could rise and lock its replacement out (R52).
 
 from __future__ import annotations
 
-import fcntl
 import os
 from dataclasses import fields, replace
 from itertools import count
 from pathlib import Path
 
 from peerupgrade.adapters.disk import WORKER_LOCK, open_state_directory
+from peerupgrade.adapters.posix import IS_POSIX
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.resources.connections import state_directory
 from peerupgrade.settings import Settings, WorkerSettings
 
+if IS_POSIX:
+    import fcntl
+
 
 def worker_settings(settings: Settings) -> Settings:
     """Return the settings for this worker process, with its own node name and state directory.
 
-    Call it once, in the worker. Ephemeral nodes (those in short-lived containers) already have
-    generated names and no state directory, so their settings are returned unchanged.
+    Call it once, in the worker. Ephemeral nodes (those in short-lived containers) and standalone
+    nodes need no name and no state directory, so their settings are returned unchanged.
 
     Args:
         settings: The settings that all workers of this machine have in common. The workers are
@@ -39,7 +42,7 @@ def worker_settings(settings: Settings) -> Settings:
         ConfigError: The application is loaded before gunicorn starts its workers (`--preload`).
         DiskError: The state directory cannot be written.
     """
-    if settings.ephemeral:
+    if settings.ephemeral or settings.standalone or not IS_POSIX:  # Windows runs no members
         return settings
     if _is_worker():
         given = {field.name: getattr(settings, field.name) for field in fields(settings)}

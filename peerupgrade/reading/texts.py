@@ -95,7 +95,7 @@ def read_file(path: str | Path, what: str = "") -> str:
 def _remedy(path: str, error: OSError) -> str:
     if isinstance(error, bounded.TooLargeError):
         return "check that this is the right file"
-    if isinstance(error, PermissionError) and os.geteuid() == 0:
+    if isinstance(error, PermissionError) and os.name == "posix" and os.geteuid() == 0:
         return f"root without capabilities needs permission like any user: chown root {path}"
     return ""
 

@@ -9,6 +9,7 @@ the node.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import Emit
@@ -21,6 +22,9 @@ from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.operators.serving import Listening
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.life.standalone import Standalone
 
 
 class Internals:
@@ -36,6 +40,12 @@ class Internals:
         self.after_start = declared.after_start
         self.after_input = declared.after_input
         self.process = process
+        self._declared = declared
+
+    @property
+    def standalone(self) -> Standalone | None:
+        """The versions and collections of a standalone node; None for any other node."""
+        return self._declared.standalone
 
     @property
     def served(self) -> Listening | None:

@@ -16,6 +16,8 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from msgspec.structs import replace
+
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
@@ -27,6 +29,7 @@ from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
+from peerupgrade.core.model.versions import Version
 from peerupgrade.data.collection import Collection
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.internals import Internals
@@ -35,6 +38,7 @@ from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.gatekeeper import Gatekeeper
 from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.life.reachable import start_reachable
+from peerupgrade.runtime.life.states import State
 from peerupgrade.runtime.operators.receivers import Notifying, OnNotification
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.health_checks import HealthCheck
@@ -47,6 +51,7 @@ from peerupgrade.settings import Settings, check_name
 from peerupgrade.wording.secrecy import keep_secret
 
 if TYPE_CHECKING:
+    from peerupgrade.runtime.life.standalone import Standalone
     from peerupgrade.runtime.operators.operations import Operations
 
 _DEFAULT_PROBING = Probing()
@@ -95,7 +100,21 @@ class Node(OldNode):
 
     @settings.setter
     def settings(self, settings: Settings) -> None:
+        changes_kind = settings.standalone != self.settings.standalone
+        if changes_kind and self.is_running:
+            raise ConfigError(
+                "the setting standalone cannot change while the node runs", hint="stop it first"
+            )
         self._declared.settings = settings
+        if changes_kind:
+            self._declared.apply_standalone()
+            self._process.reset()
+
+    @property
+    def _without_run(self) -> Standalone | None:
+        """The object that stands in for the run of a standalone node, unless the node runs."""
+        has_run = self._process.run.state in (State.RUNNING, State.FAILED)
+        return None if has_run else self._declared.standalone
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -180,6 +199,8 @@ class Node(OldNode):
             UnavailableError: The node does not run in this process.
             ConfigError: The caller runs in the node's own event loop, and must use `await`.
         """
+        if (standalone := self._without_run) is not None:
+            return standalone.run_sync(work)
         try:
             started = self._process.started()
         except BaseException:
@@ -191,12 +212,12 @@ class Node(OldNode):
         """Serve the HTTP API until the node stops, so that operators can reach the started node.
 
         Returns:
-            The URL, or "" if the setting `listen` is empty.
+            The URL, or "" if the setting `listen` is empty or the node is standalone.
 
         Raises:
             ConfigError: The address cannot be used.
         """
-        if not self.settings.listen:
+        if not self._declared.run_settings.listen:
             return ""
         started = self._process.started()
         return await started.inside(self._process.run.serve(started))
@@ -320,8 +341,13 @@ class Node(OldNode):
 
         The store is not asked.
         """
-        started = self._process.started()
-        return node_status(started.core, started.ports.clock.now_s())
+        if (standalone := self._without_run) is not None:
+            return standalone.status(self._declared.config.id)
+        started, standalone = self._process.started(), self._declared.standalone
+        status = node_status(started.core, started.ports.clock.now_s())
+        if standalone is not None and standalone.pinned is not None:
+            return replace(status, acting=standalone.pinned, operating=standalone.pinned)
+        return status
 
     @property
     def operations(self) -> Operations:
@@ -355,6 +381,8 @@ class Node(OldNode):
                 waits for a member that does not answer.
             ConfigError: The store rejects the credentials.
         """
+        if self._without_run is not None:
+            return
         started = self._process.started()
         await started.inside(self._process.run.wait_operating(started, patient=patient))
 
@@ -370,7 +398,7 @@ class Node(OldNode):
         def is_settled(record: ClusterRecord) -> bool:
             return record.acting is not None and record.acting >= wanted and record.is_settled
 
-        await self._wait_record(is_settled, f"every member operates at {wanted}", timeout_s)
+        await self._wait_record(wanted, is_settled, f"every member operates at {wanted}", timeout_s)
 
     async def wait_migrated(self, version: str, timeout_s: float | None = None) -> None:
         """Wait until all shared data is in the format of `version` or a newer one.
@@ -384,11 +412,17 @@ class Node(OldNode):
         def is_migrated(record: ClusterRecord) -> bool:
             return record.data is not None and record.data >= wanted
 
-        await self._wait_record(is_migrated, f"all data is migrated to {wanted}", timeout_s)
+        await self._wait_record(wanted, is_migrated, f"all data is migrated to {wanted}", timeout_s)
 
     async def _wait_record(
-        self, reached: Callable[[ClusterRecord], bool], goal: str, timeout_s: float | None
+        self,
+        wanted: Version,
+        reached: Callable[[ClusterRecord], bool],
+        goal: str,
+        timeout_s: float | None,
     ) -> None:
+        if (standalone := self._without_run) is not None and wanted <= standalone.installed:
+            return
         started = self._process.started()
         record, startup = started.core.membership.record, self._process.run.startup
         if startup is not None and (record is None or not reached(record)):
@@ -599,7 +633,11 @@ class Node(OldNode):
                 then.
         """
         lowest = lowest_supported or self.settings.lowest_supported
-        self._process.started().driver.feed(self._declared.versions.installed(installed, lowest))
+        driver = self._process.started().driver
+        change = self._declared.versions.installed(installed, lowest)
+        if (standalone := self._declared.standalone) is not None:
+            standalone.installed, standalone.lowest = change.installed, change.lowest
+        driver.feed(change)
 
 
 def internals_of(node: Node) -> Internals:

@@ -8,6 +8,8 @@
 
 `cluster` is a pytest fixture that comes with the package; such a test needs no other plug-in, no
 server and no waiting. `rolling` tries random orders of upgrades, crashes and operations by itself.
+
+The ordinary tests of an application need no cluster: see `stand_alone` and `acting_at`.
 """
 
 from __future__ import annotations
@@ -18,17 +20,28 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from peerupgrade.testing.environments import Installed
     from peerupgrade.testing.local_cluster import Cluster, Release
+    from peerupgrade.testing.standalone import acting_at, stand_alone
     from peerupgrade.testing.upgrades import rolling
     from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
-__all__ = ["Cluster", "Installed", "Release", "VirtualTimeLoop", "rolling"]
+__all__ = [
+    "Cluster",
+    "Installed",
+    "Release",
+    "VirtualTimeLoop",
+    "acting_at",
+    "rolling",
+    "stand_alone",
+]
 
 _HOMES = {
     "Cluster": "local_cluster",
     "Installed": "environments",
     "Release": "local_cluster",
     "VirtualTimeLoop": "virtual_time",
+    "acting_at": "standalone",
     "rolling": "upgrades",
+    "stand_alone": "standalone",
 }
 
 

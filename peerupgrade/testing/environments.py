@@ -21,6 +21,7 @@ from itertools import count
 from multiprocessing import Pipe
 from typing import Any
 
+from peerupgrade.adapters.posix import require_posix
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import NodeError
@@ -66,6 +67,7 @@ class ReleaseProcess:
     """
 
     def __init__(self, release: Installed) -> None:
+        require_posix("a release in a process of its own")
         self._release = release
         self._connection, theirs = Pipe()
         path = os.pathsep.join(filter(None, (release.path, os.environ.get("PYTHONPATH"))))

@@ -12,7 +12,7 @@ from tests.support.guide import programs
 
 
 def test_the_tests_of_endpoints_and_jobs_pass(tmp_path):
-    names = ("fastapi_app", "arq_app", "conftest", "test_endpoint", "test_job")
+    names = ("fastapi_app", "arq_app", "test_endpoint", "test_job")
     for name in names:
         (tmp_path / f"{name}.py").write_text(programs()[name])
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]

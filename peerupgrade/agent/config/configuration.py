@@ -118,6 +118,12 @@ class Configuration:
             ConfigError: A setting is missing or invalid. The error names all missing settings, and
                 the first invalid one.
         """
+        if self.value("standalone"):
+            raise ConfigError(
+                "standalone is set, but only a node inside a Python program can stand alone",
+                hint="remove it, or unset PEERUPGRADE_STANDALONE; an agent that is given no store"
+                " starts one itself",
+            )
         missing = self._missing_name()
         has_version = any(map(self.value, _VERSION_SOURCES)) or "changes" in self.node
         if not (has_version or steps_read_version):

@@ -9,13 +9,17 @@ one process.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import struct
 import tempfile
 import weakref
 import zlib
 from contextlib import suppress
+
+from peerupgrade.adapters.posix import IS_POSIX
+
+if IS_POSIX:
+    import fcntl
 
 _HEAD = struct.Struct("II")  # the length and the checksum of an entry
 

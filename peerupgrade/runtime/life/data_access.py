@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from peerupgrade.core.membership.serving import (
     serving_behaviour,
 )
 from peerupgrade.core.messages.replies import Reply
-from peerupgrade.core.messages.requests import Origin, Request
+from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.versions import Version
 from peerupgrade.data.collection import Access
 from peerupgrade.data.types import TYPES_LEVEL
@@ -19,11 +21,16 @@ from peerupgrade.wording.secrecy import masked
 def data_access(declared: Declaration, process: Process) -> Access:
     """Return the functions through which a collection uses its node."""
 
-    async def call(request: Request) -> Reply:
+    async def call(request: DataRequest) -> Reply:
+        if declared.standalone is not None:
+            await asyncio.sleep(0)  # as with a server, a loop that polls lets other tasks run
+            return declared.standalone.execute(request)
         started = process.started()
         return await started.inside(started.ports.store.call(request))
 
     def current_writer() -> tuple[Origin, Version] | None:
+        if declared.standalone is not None:
+            return declared.standalone.writer()
         started = process.started()
         # The origin is read first. If the node switches in between, the store refuses the write.
         membership = started.core.membership
@@ -33,6 +40,8 @@ def data_access(declared: Declaration, process: Process) -> Access:
         return (origin, behaviour.version) if is_alive and behaviour and origin else None
 
     def keeps_types() -> bool:
+        if declared.standalone is not None:
+            return True
         started = process.run.started
         record = started.core.membership.record if started is not None else None
         return record is not None and record.level >= TYPES_LEVEL

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+import logging
 import re
 import secrets
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -28,8 +30,11 @@ from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.version_reader import VersionReader, supported
-from peerupgrade.runtime.resources.connections import Connect, place_of
+from peerupgrade.runtime.resources.connections import Connect, open_ports, place_of
 from peerupgrade.settings import Settings, WorkerSettings
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.life.standalone import Standalone
 
 # A stopped worker stays a member this long, so that its successor can join before the version
 # rises. It is the time that gunicorn allows for a start.
@@ -71,14 +76,18 @@ class Declaration:
 
     Attributes:
         settings: The settings, with the present name if the node is ephemeral.
+        standalone: Answers the gates and collections of a standalone node; otherwise None.
         expects_startup: Whether an application's startup follows the next start.
         after_start: Functions that are called at the end of each start.
         after_input: Functions that are called whenever the state of the node may have changed.
     """
 
     def __init__(self, settings: Settings, connect: Connect) -> None:
+        if settings.standalone and connect is not open_ports:
+            # A variable may apply to a whole test suite, but this test has a cluster for the node.
+            settings = dataclasses.replace(settings, standalone=False)
         self.settings, self._given_name = settings, settings.name
-        self.connect = connect
+        self.connect = self._given_connect = connect
         self.versions = VersionReader(settings)
         self.config = _config(settings, self.versions.scheme)
         self.application = Application(
@@ -88,6 +97,28 @@ class Declaration:
         self.expects_startup = False
         self.after_start: list[Callable[[], None]] = []
         self.after_input: list[Callable[[], None]] = []
+        self.standalone: Standalone | None = None
+        if settings.standalone:
+            self.apply_standalone()
+
+    def apply_standalone(self) -> None:
+        """Make the node standalone, or a member of its cluster again, as its settings say."""
+        self.standalone, self.connect = None, self._given_connect
+        if self.settings.standalone:
+            from peerupgrade.runtime.life.standalone import Standalone
+
+            self.standalone = Standalone(self.config.installed, self.config.lowest)
+            self.connect = Standalone.connect
+            logging.getLogger("peerupgrade").warning(
+                "This node is standalone: it joins no cluster, all its gates are open, and its"
+                " collections are in memory. Never use the setting standalone in production."
+            )
+        self.config = _config(self.run_settings, self.versions.scheme)
+
+    @property
+    def run_settings(self) -> Settings:
+        """The settings that are in effect; a standalone node ignores most of the given ones."""
+        return self.standalone.run_settings(self.settings) if self.standalone else self.settings
 
     def parse(self, version: str) -> Version:
         """Parse a version by the node's present scheme."""
@@ -112,7 +143,7 @@ class Declaration:
 
     async def make_core(self, ports: Ports, *, has_startup: bool) -> NodeCore:
         """Return a new core for a node that has opened these ports."""
-        settings, application, role = self.settings, self.application, self.role
+        settings, application, role = self.run_settings, self.application, self.role
         gossiping = await self._gossip_config(ports.transport)
         config = replace(
             self.config,
@@ -123,7 +154,7 @@ class Declaration:
             takes_over=role.takes_over,
             has_lasting_switches=role.has_lasting_switches,
             collections={name: formats.versions for name, formats in application.formats.items()},
-            steps={} if settings.observer else application.steps,
+            steps={} if settings.observer or settings.standalone else application.steps,
             installs=application.turns.installs,
             restarts=application.turns.restarts,
             prepares=application.turns.prepares,

@@ -30,6 +30,8 @@ from peerupgrade.runtime.program.standing import NOT_STARTED, Standing
 
 _log = logging.getLogger("peerupgrade")
 
+_IF_NOT_STARTED = "start it first; or, in tests, call peerupgrade.testing.stand_alone(node)"
+
 
 class Gatekeeper:
     """The uncached paths of `Node.is_active` and `Node.guard`."""
@@ -140,5 +142,6 @@ class Gatekeeper:
         behaviour = standing.behaviour(self._process.run.guards.now_s())
         if behaviour is None or not standing.is_running:
             name = self._declared.settings.name
-            raise SuspendedError(f"node {name!r} does not operate: {standing.reason}")
+            hint = _IF_NOT_STARTED if standing == NOT_STARTED else ""
+            raise SuspendedError(f"node {name!r} does not operate: {standing.reason}", hint=hint)
         return behaviour

@@ -11,16 +11,18 @@ The callbacks of an asyncio program never move to a child, because they use the 
 
 uWSGI forks in a way that no thread is safe from. There, the first start is put off until after the
 fork (`forks/servers.py`).
+
+A standalone node answers without a run (`standalone.py`), so its children follow nobody.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from weakref import WeakSet
 
+from peerupgrade.adapters.posix import IS_POSIX, after_fork
 from peerupgrade.adapters.threads import result_of, unpatched, wait_done
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.forks import servers
@@ -46,20 +48,32 @@ class Process:
 
     def __init__(self, declared: Declaration, start: Callable[[], Awaitable[None]]) -> None:
         self._declared, self._start = declared, start
-        self._memory = ForkMemory() if declared.settings.ephemeral else None
-        self._children: Children | None = Children()  # a pool may be forked before the start
+        self.reset()
+        _processes.add(self)
+
+    def reset(self) -> None:
+        """Forget all runs and forks of a node that does not run."""
+        declared, has_followers = self._declared, self._has_followers
+        self._memory = ForkMemory() if has_followers and declared.settings.ephemeral else None
+        self._children = Children() if has_followers else None  # a pool may fork before the start
         self._parent: Parent | None = None
         self._starts_on_use = False
         self._claiming = unpatched("_thread", "allocate_lock")()
         self.run = Run(declared, self._memory)
-        _processes.add(self)
+
+    @property
+    def _has_followers(self) -> bool:
+        return IS_POSIX and self._declared.standalone is None
 
     # --- which run --------------------------------------------------------------------------------
 
     def after_fork(self) -> None:
         """In a forked child, replace the run that belongs to the parent."""
         inherited = self.run
-        self._starts_on_use |= inherited.thread is not None and self._declared.settings.ephemeral
+        if self._declared.standalone is not None:
+            self._declared.standalone.renew_lock()
+        elif inherited.thread is not None and self._declared.settings.ephemeral:
+            self._starts_on_use = True
         if inherited.stop_at_end is not None:
             inherited.stop_at_end.disown()
         self._become_child()
@@ -101,6 +115,8 @@ class Process:
 
     def standing(self) -> Standing:
         """Return the standing of the node that answers for this process."""
+        if self._declared.standalone is not None:
+            return self._declared.standalone.standing()
         parent = self.followed
         return self.run.standing if parent is None else parent.standing()
 
@@ -108,7 +124,7 @@ class Process:
 
     async def start(self) -> None:
         """Start the node in the running event loop."""
-        if self._children is None or not self._children.file.is_open:
+        if self._has_followers and (self._children is None or not self._children.file.is_open):
             self._children = Children()
         run = self._next_run()
         self._starts_on_use &= run.thread is not None  # otherwise the program has taken charge
@@ -116,10 +132,10 @@ class Process:
 
     def start_in_thread(self) -> None:
         """Start the node in a thread, unless it runs already; see `Node.start_in_thread`."""
-        ephemeral = self._declared.settings.ephemeral
-        servers.check_uwsgi(ephemeral=ephemeral)
+        ephemeral, standalone = self._declared.settings.ephemeral, self._declared.standalone
+        servers.check_uwsgi(ephemeral=ephemeral or standalone is not None)
         if servers.is_before_uwsgi_fork():  # mutant: uwsgi
-            self._starts_on_use = True  # in case the application replaces the hook
+            self._starts_on_use = standalone is None  # in case the application replaces the hook
             self._become_child()
             self.run = Run(self._declared, self._memory, self._parent)
             servers.start_in_uwsgi_workers(self._begin_thread)
@@ -211,4 +227,4 @@ def _after_fork() -> None:
         process.after_fork()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+after_fork(_after_fork)

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.gossip import GossipLink
+from peerupgrade.adapters.posix import require_posix
 from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
@@ -85,7 +86,7 @@ class Run:
         self.state = State.NEW
         self.standing = before
         self.guards = Guards()
-        self.events = Events(declared.settings.name)
+        self.events = Events(declared.config.id)
         self.thread: NodeThread | None = None
         self.started: Started | None = None
         self.startup: Startup | None = None
@@ -116,16 +117,16 @@ class Run:
 
     # --- start ------------------------------------------------------------------------------------
 
-    async def start(self, children: Children) -> None:
+    async def start(self, children: Children | None) -> None:
         """Open the connections and start the driver, as `Node.start` describes."""
         declared = self._declared
         if not self._advance(Trigger.START):
             raise ConfigError(
-                f"node {declared.settings.name!r} is already running", hint="stop it first"
+                f"node {declared.run_settings.name!r} is already running", hint="stop it first"
             )
-        if declared.settings.ephemeral:
+        if declared.run_settings.ephemeral:
             declared.generate_name()
-            self.events.node = declared.settings.name
+            self.events.node = declared.run_settings.name
         if declared.role.has_own_program:
             self._children = children
         try:
@@ -138,8 +139,10 @@ class Run:
             raise
 
     async def _connect(self) -> Started:
-        declared, settings, role = self._declared, self._declared.settings, self._declared.role
+        declared, settings, role = self._declared, self._declared.run_settings, self._declared.role
         has_startup, declared.expects_startup = declared.expects_startup, False
+        if declared.connect is open_ports:
+            require_posix("a node that joins a cluster")
         is_embedded = role.has_own_program and role.joins and declared.connect is open_ports
         if is_embedded and (warning := ignored_variables(settings)):
             _log.warning("%s", warning)
@@ -190,17 +193,18 @@ class Run:
             driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
         if transport is not None:
             await transport.start(driver.receive_packet)
-        if isinstance(transport, GossipLink) and follows_store(declared.settings):
+        if isinstance(transport, GossipLink) and follows_store(declared.run_settings):
             driver.spawn(_register_gossip(transport, driver, started.core.config.gossip))
         if declared.role.has_own_program:
-            self.stop_at_end = StopAtEnd(self.stop, declared.settings.stop_timeout_s)
+            self.stop_at_end = StopAtEnd(self.stop, declared.run_settings.stop_timeout_s)
         for callback in declared.after_start:
             callback()
 
     async def wait_operating(self, started: Started, *, patient: bool) -> None:
         """Wait until the program may serve, as `Node.wait_operating` describes."""
         declared, conditions = self._declared, started.conditions
-        await conditions.wait_operating(declared.settings.start_timeout_s or None, patient=patient)
+        timeout_s = declared.run_settings.start_timeout_s or None
+        await conditions.wait_operating(timeout_s, patient=patient)
         await self._prepare_databases(started)
         is_judged = self.startup or declared.application.health_checks.probing
         if declared.role.has_own_program and not is_judged:
@@ -213,20 +217,20 @@ class Run:
         for database in databases:
             await database.prepare(started.core.membership.operating)
         self._are_databases_prepared = True
-        if not self._declared.settings.observer:
+        if not (self._declared.settings.observer or self._declared.settings.standalone):
             CatchingUp(started, databases)
 
     async def serve(self, started: Started) -> str:
         """Serve the HTTP API until the run ends, and return its URL."""
         declared = self._declared
         self.served = await serve(
-            declared.settings,
+            declared.run_settings,
             started.operations,
             self._http,
             on_demand=declared.serves_on_demand,
             listener=declared.role.listener,
         )
-        if not declared.settings.address:
+        if not declared.run_settings.address:
             started.driver.feed(DetailsChanged(address=self.served.address))
         return self.served.url
 
@@ -239,7 +243,7 @@ class Run:
 
     async def stop(self, *, leave: bool | None = None, has_failed: bool = False) -> None:
         """Stop in order, as `Node.stop` describes. `has_failed` says that the program crashed."""
-        started, settings = self.started, self._declared.settings
+        started, settings = self.started, self._declared.run_settings
         if started is None or not self._advance(Trigger.STOP):
             return
         has_failed |= self.has_crashed or bool(self.startup and not self.startup.has_succeeded)
@@ -301,7 +305,8 @@ class Run:
         elif self.state is State.STOPPING:  # running operations may still write
             standing = replace(standing, is_running=False, reason="it is stopping")
         self.standing = standing
-        self.guards.follow(standing, self._declared.versions.scheme)
+        if self._declared.standalone is None:  # otherwise a test may choose the answers
+            self.guards.follow(standing, self._declared.versions.scheme)
         if self._children is not None:
             self._children.tell(standing)
 

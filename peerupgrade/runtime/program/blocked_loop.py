@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import sys
 import traceback
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from typing import TypeAlias
 
+from peerupgrade.adapters.posix import after_fork
 from peerupgrade.adapters.threads import start_thread, unpatched
 
 _Where: TypeAlias = tuple[asyncio.AbstractEventLoop, int]  # an event loop and its thread
@@ -73,4 +73,4 @@ def _check(loop: asyncio.AbstractEventLoop, thread: int) -> None:
         pass
 
 
-os.register_at_fork(after_in_child=_watched.cache_clear)
+after_fork(_watched.cache_clear)

@@ -204,7 +204,8 @@ def _check_has_store(settings: Settings) -> None:
     if settings.ephemeral and not settings.observer and not settings.store:
         raise ConfigError(
             "the node is ephemeral, but no store is given",
-            hint="set store to the URL of a Redis or Valkey server that all containers reach",
+            hint="set store to the URL of a Redis or Valkey server that all containers reach;"
+            " or, in tests and on a laptop, set standalone",
         )
 
 
