@@ -33,6 +33,7 @@ from peerupgrade.integrations.sql.columns.operations import remove_column, repla
 from peerupgrade.integrations.sql.database import SqlDatabase
 from peerupgrade.integrations.sql.history import History
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
+from peerupgrade.integrations.sql.pooler import create_engine
 from peerupgrade.runtime.node import Node, internals_of
 
 __all__ = ["CONTRACT", "EXPAND", "Backfill", "Schema", "remove_column", "replace_column"]
@@ -70,7 +71,7 @@ class Schema:
         configure: Mapping[str, Any] | None = None,
         name: str = "",
     ) -> None:
-        engine = sa.create_engine(url, poolclass=sa.NullPool)  # a fork must share no connection
+        engine = create_engine(url, poolclass=sa.NullPool)  # a fork must share no connection
         if engine.dialect.is_async:
             driver = engine.url.drivername
             raise ConfigError(
@@ -103,8 +104,8 @@ class Schema:
 
         The function handles up to `limit` rows whose key is greater than `after`, which is None at
         first, and returns the last key, or None if no row was left. It runs in a thread, in a
-        transaction of its own for each batch. After a crash the last batch may run again. Between
-        batches it pauses, longer if the application's statements become slower: see `observe`.
+        transaction of its own for each batch. Between batches it pauses, longer if the
+        application's statements become slower: see `observe`.
 
         Args:
             version: The release that needs the data.

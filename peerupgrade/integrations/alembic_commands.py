@@ -166,7 +166,9 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> list[Callab
         connection = _connection(context)
         if connection is not None:
             from peerupgrade.integrations.sql.lock import exclusive
+            from peerupgrade.integrations.sql.pooler import unprepared
 
+            stack.enter_context(unprepared(connection))
             stack.enter_context(exclusive(connection))
     with suppress(AttributeError, TypeError):
         replace("_upgrade_revs", _without_wrong_labels)

@@ -19,8 +19,9 @@ from sqlalchemy.exc import DataError, OperationalError
 from starlette.testclient import TestClient
 
 from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.integrations import alembic, alembic_commands
+from peerupgrade.integrations import alembic_commands
 from peerupgrade.integrations.alembic import Schema
+from peerupgrade.integrations.sql import fence, ledger
 from tests.support.guide import programs
 from tests.support.postgres import IS_INSTALLED, postgres
 from tests.support.waiting import wait_until
@@ -97,6 +98,13 @@ def fill(connection, after, limit):
     )
 
 
+def apply(schema, engine, revision, epoch):
+    own = fence.Fence("default", epoch)
+    own.create(engine)
+    with engine.connect() as connection:
+        schema._history.apply(connection, revision, own)
+
+
 async def test_the_schema_grows_before_the_raise_and_shrinks_after_it(
     cluster, engine, migrations, caplog
 ):
@@ -117,8 +125,7 @@ async def test_the_schema_grows_before_the_raise_and_shrinks_after_it(
 
     node = await cluster.start("n1", "1.0")
     schema = Schema(node, engine.url, migrations)
-    async with schema._database():
-        schema._apply("first", epoch=0)  # like `alembic upgrade first`
+    apply(schema, engine, "first", epoch=0)  # like `alembic upgrade first`
     await cluster.start("n2", "1.0")
     await cluster.install("n1", "2.0", release_2)
     await cluster.install("n2", "2.0", release_2)
@@ -215,9 +222,9 @@ async def test_a_node_starts_with_revisions_of_a_later_release(
     (old / "versions" / "first.py").write_text(FIRST)
     upgrade_head(engine, old)
     upgrade_head(engine, migrations)
-    schemas = []
-    await cluster.start("n1", "1.0", lambda node: schemas.append(Schema(node, engine.url, old)))
-    await schemas[0]._checking
+    node = await cluster.start("n1", "1.0", lambda node: Schema(node, engine.url, old))
+    await cluster.advance(seconds=5)
+    assert not (await node.operations.report()).blockers
 
 
 async def test_a_contraction_that_was_run_by_hand_is_reported(cluster, engine, migrations):
@@ -351,7 +358,7 @@ def test_a_script_of_sql_leaves_contractions_to_the_cluster(engine, migrations):
         change(config, revisions, sql=True)
         with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
             connection.exec_driver_sql(config.output_buffer.getvalue())
-            return alembic.phases(connection), columns(engine)
+            return ledger.phases(connection), columns(engine)
 
     wide = ["id", "text", "words"]
     assert run_script(command.upgrade, "first:wider") == ({"wider": "expand"}, wide)
@@ -432,7 +439,7 @@ def test_a_database_that_was_made_from_the_models(engine, migrations, head):
 def test_a_generated_revision_drops_only_tables_of_the_application(engine, migrations):
     upgrade_head(engine, migrations)
     with engine.connect() as connection:
-        alembic._FENCE.create(connection)
+        ledger.FENCE.create(connection)
         connection.execute(text("CREATE TABLE peerupgrade_notes (id int)"))
         context = MigrationContext.configure(connection)
         changes = compare_metadata(context, sqlalchemy.MetaData())
@@ -470,25 +477,24 @@ def upgrade(engine_name):
 async def test_a_replaced_master_changes_nothing(cluster, engine, migrations):
     node = await cluster.start("n1", "1.0")
     schema = Schema(node, engine.url, migrations)
-    async with schema._database():
-        schema._apply("first", epoch=7)
-        with pytest.raises(RefusedError, match="epoch 6 of cluster 'default'"):
-            schema._apply("wider", epoch=6)
-        with pytest.raises(RefusedError, match="a newer master"):
-            schema._fill_batch(fill, 6, None, 10)
+    apply(schema, engine, "first", epoch=7)
+    with pytest.raises(RefusedError, match="epoch 6 of cluster 'default'"):
+        apply(schema, engine, "wider", epoch=6)
+    schema.backfill("2.0")(fill)
+    with pytest.raises(RefusedError, match="a newer master"):
+        schema._database.backfills[0]._batch(engine, fence.Fence("default", 6), None, 10)
     assert columns(engine) == ["id", "text"]
 
 
 async def test_a_change_does_not_wait_long_for_a_lock(cluster, engine, migrations, monkeypatch):
-    monkeypatch.setitem(alembic._LIMITS, "postgresql", ("SET LOCAL lock_timeout = '50ms'",))
+    monkeypatch.setitem(fence._LIMITS, "postgresql", ("SET LOCAL lock_timeout = '50ms'",))
     schema = Schema(await cluster.start("n1", "1.0"), engine.url, migrations)
-    async with schema._database():
-        schema._apply("first", epoch=1)
-        with engine.connect() as busy:
-            busy.execute(text("SELECT * FROM notes"))
-            with pytest.raises(OperationalError, match="lock timeout"):
-                schema._apply("wider", epoch=1)
-        schema._apply("wider", epoch=1)
+    apply(schema, engine, "first", epoch=1)
+    with engine.connect() as busy:
+        busy.execute(text("SELECT * FROM notes"))
+        with pytest.raises(OperationalError, match="lock timeout"):
+            apply(schema, engine, "wider", epoch=1)
+    apply(schema, engine, "wider", epoch=1)
 
 
 async def test_a_backfill_sees_how_fast_the_application_is(cluster, engine, migrations):
@@ -519,8 +525,16 @@ async def test_the_url_of_an_asynchronous_application_is_refused(cluster, migrat
         Schema(await cluster.start("n1", "1.0"), url, migrations)
 
 
-async def test_an_expansion_cannot_follow_a_contraction(cluster, engine, migrations):
+async def test_an_expansion_can_follow_a_contraction(cluster, engine, migrations):
     late = EXPAND.replace('"wider", "first"', '"widest", "smaller"').replace("2.0", "3.0")
-    (migrations / "versions" / "widest.py").write_text(late)
-    with pytest.raises(ConfigError, match="widest expands the schema, but follows smaller"):
-        Schema(await cluster.start("n1", "1.0"), engine.url, migrations)
+    (migrations / "versions" / "widest.py").write_text(late.replace("words", "letters"))
+    seen = []
+
+    def release_3(node):
+        Schema(node, engine.url, migrations)
+        node.before("3.0", name="look")(lambda _: seen.extend(columns(engine)))
+
+    await cluster.start("n1", "1.0")
+    await (await cluster.install("n1", "3.0", release_3)).wait_migrated("3.0")
+    assert seen == ["id", "text", "words", "letters"]
+    assert columns(engine) == ["id", "words", "letters"]

@@ -172,6 +172,8 @@ def downgrade():
         'op.alter_column("notes", "text", nullable=False)',
         'op.add_column("notes", sa.Column("author", sa.Text, nullable=False))',
         'op.execute("ALTER TABLE notes DROP COLUMN text")',
+        'op.execute("ALTER TABLE notes DROP text")',
+        'op.execute("ALTER TABLE notes ADD author text NOT NULL")',
         'op.execute(sa.text("alter table notes alter column text type int"))',
         'with op.batch_alter_table("notes") as notes: notes.drop_column("text")',
     ],
@@ -183,6 +185,26 @@ def test_an_expansion_must_not_break_old_programs(tmp_path, operation):
     assert broken[1:] == ("2.0", Problem.BREAKS)
     (tmp_path / "a1.py").write_text(REVISION.format(operation).replace("expand", "contract"))
     assert found(tmp_path) == [("contract", "2.0", None)]
+
+
+def test_a_forgotten_label_is_reported_but_not_the_history_before_the_adoption(tmp_path):
+    for name, parent, label in [
+        ("ancient", None, ""),
+        ("ours", "ancient", "release, phase = '2.0', 'contract'"),
+        ("parallel", "ancient", ""),
+        ("merged", ("ours", "parallel"), ""),
+        ("checked", "merged", "phase = None"),
+        ("again", "checked", "release, phase = '3.0', 'contract'"),
+        ("unrelated", None, ""),
+    ]:
+        head = f"revision, down_revision = {name!r}, {parent!r}\n{label}"
+        (tmp_path / f"{name}.py").write_text(f"{head}\ndef upgrade(): op.drop_table('notes')")
+    problems = {
+        one.path.stem: one.problem
+        for one in find_gates([tmp_path], Releases(PEP440))
+        if one.problem
+    }
+    assert problems == {"parallel": Problem.UNLABELLED, "merged": Problem.UNLABELLED}
 
 
 def test_a_gate_has_a_place(source):

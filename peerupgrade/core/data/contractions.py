@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.service import is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot
@@ -50,8 +51,8 @@ class Clearance(Struct, frozen=True):
         bake_ms: The cluster's bake time.
         skipped: The version and name of each migration hook that ended before it reported all its
             work as done, because an operator skipped it.
-        is_divided: Whether members with the same version have different contractions. A raise to
-            that version then proves nothing.
+        is_divided: Whether a member that is not newer than this one has other contractions. A raise
+            then proves nothing, because one may have been added to a version after its deploy.
         halt: Why no contraction may run now.
         doubt: Why an older release may still run, unless a hook has proved that it is gone.
     """
@@ -94,12 +95,6 @@ class Lookout:
             if hook.phase == HookPhase.MIGRATION and hook.finished
             if not 0 < hook.total <= hook.done
         )
-        kinds = {
-            (member.installed, key)
-            for member in snapshot.members.values()
-            for key in member.steps
-            if key.startswith(announcement(self.database, ""))
-        }
         return Clearance(
             now_ms=snapshot.now_ms,
             data=record.data,
@@ -107,7 +102,7 @@ class Lookout:
             members=frozenset(snapshot.members),
             bake_ms=bake_ms,
             skipped=frozenset(skipped),
-            is_divided=len(kinds) > len(dict(kinds)),
+            is_divided=self._is_divided(snapshot),
             halt=_halt(snapshot),
             doubt=self._doubt(snapshot, bake_ms),
         )
@@ -130,14 +125,19 @@ class Lookout:
             return Wait("no raise has shown that the old release is gone", until_ms)
         return None
 
-    def _disturbance(self, snapshot: FormedSnapshot) -> str:
+    def _differs(self, member: Member) -> bool:
         own, prefix = announcement(self.database, self.fingerprint), announcement(self.database, "")
+        return any(key.startswith(prefix) and key != own for key in member.steps)
+
+    def _is_divided(self, snapshot: FormedSnapshot) -> bool:
+        own, members = announcement(self.database, self.fingerprint), snapshot.members.values()
+        alike = (member.installed for member in members if own in member.steps)
+        newest = max(alike, default=snapshot.record.acting)
+        return any(self._differs(member) and member.installed <= newest for member in members)
+
+    def _disturbance(self, snapshot: FormedSnapshot) -> str:
         members = snapshot.members.values()
-        others = [
-            member.id
-            for member in members
-            if any(key.startswith(prefix) and key != own for key in member.steps)
-        ]
+        others = [member.id for member in members if self._differs(member)]
         if others:
             return f"a release with other migrations runs on {join_names(others)}"
         unhealthy = [member.id for member in members if is_unhealthy(member)]

@@ -22,6 +22,7 @@ from peerupgrade.integrations.sql.history import History, State
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
 from peerupgrade.integrations.sql.ledger import COMPLETE, NOTES, Filling, Note
 from peerupgrade.integrations.sql.models import mapped_columns
+from peerupgrade.integrations.sql.pooler import create_engine
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
 _log = logging.getLogger("peerupgrade")
@@ -96,7 +97,7 @@ class Registered:
         first: Any = None,
     ) -> None:
         """Run the remaining batches. `first` is where to begin if the database has no progress."""
-        engine, reported_s = sa.create_engine(url, pool_size=1), time.perf_counter()
+        engine, reported_s = create_engine(url, pool_size=1), time.perf_counter()
         latency.set_baseline()
         try:
             while True:

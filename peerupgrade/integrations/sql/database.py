@@ -90,7 +90,7 @@ class SqlDatabase:
     async def prepare(self, acting: Version | None) -> None:
         """Give the database what this process needs to serve."""
         if self._node.settings.standalone:
-            await self._prepare_alone()
+            await self._prepare_alone(acting)
             return
         self._prepared = internals_of(self._node).process.run, acting
         if (state := await self._state_at_start()) is not None:
@@ -227,7 +227,7 @@ class SqlDatabase:
         finally:
             is_cancelled = True
 
-    async def _prepare_alone(self) -> None:
+    async def _prepare_alone(self, installed: Version | None) -> None:
         state = await self._state_at_start()
         if state is None or not state.ledger.phases:
             return
@@ -240,7 +240,7 @@ class SqlDatabase:
             )
             return
         await in_thread(self._fence().create, self._engine)
-        await self._fill_up(state, self._node.scheme.parse(self._node.settings.installed))
+        await self._fill_up(state, installed)
         for revision in due:
             if wait := await in_thread(self._contractions.attempt, revision, self._fence(), None):
                 _log.warning("%s", wait.reason)

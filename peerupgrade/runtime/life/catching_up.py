@@ -66,7 +66,8 @@ class CatchingUp:
             situation = self._situation()
             try:
                 clearance = await read_clearance(self._started, lookout)
-            except PeerUpgradeError:
+            except PeerUpgradeError:  # an older release may return unseen meanwhile
+                lookout = Lookout(database.name, database.fingerprint)
                 await asyncio.sleep(_PAUSE_S)
                 continue
             try:

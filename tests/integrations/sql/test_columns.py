@@ -1,0 +1,216 @@
+"""`replace_column` and `remove_column` serve two releases at once."""
+
+import asyncio
+import threading
+
+import pytest
+import sqlalchemy as sa
+from alembic.util import CommandError
+from sqlalchemy.exc import DBAPIError, IntegrityError
+
+from peerupgrade import Node, Settings
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.alembic import Schema
+from peerupgrade.integrations.sql.columns import work
+from tests.support.waiting import wait_until
+
+both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
+postgresql = pytest.mark.parametrize("dialect", ["postgresql"])
+
+CENTS = "replace_column('account', 'euros', 'cents', up='euros * 100', down='cents / 100')"
+RENAME = "replace_column('account', 'euros', 'balance')"
+
+
+def change(project, *lines):
+    project.add("cents", *lines, expand="cents")
+    project.upgrade()
+
+
+def finish(project):
+    async def start():
+        node = Node(Settings(standalone=True, changes=["cents"]))
+        Schema(node, project.url, project.directory)
+        async with node:
+            pass
+
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        runner.run(start())
+
+
+@both
+def test_each_release_reads_what_the_other_writes(project):
+    project.begin()
+    change(project, CENTS)
+    for statement, number, expected in [
+        ("SELECT 1", 1, (7, 700)),
+        ("UPDATE account SET euros = euros + 1", 1, (8, 800)),
+        ("UPDATE account SET cents = cents + 150", 1, (9, 950)),
+        ("UPDATE account SET euros = euros, fax = 'x'", 1, (9, 950)),
+        ("UPDATE account SET cents = NULL", 1, (None, None)),
+        ("INSERT INTO account (id, euros) VALUES (2, 3)", 2, (3, 300)),
+        ("INSERT INTO account (id, cents) VALUES (3, 425)", 3, (4, 425)),
+        ("UPDATE account SET euros = NULL WHERE id = 2", 2, (None, None)),
+        ("INSERT INTO account (id) VALUES (4)", 4, (None, None)),
+    ]:
+        project.sql(statement)
+        assert project.sql(f"SELECT euros, cents FROM account WHERE id = {number}") == [expected]
+    finish(project)
+    assert project.columns() == {"cents", "fax"}
+    assert project.sql("UPDATE account SET cents = cents + 1 WHERE id = 3 RETURNING cents") == [
+        (426,)
+    ]
+
+
+@both
+def test_filling_leaves_the_old_values_as_they_are(project):
+    project.begin()
+    change(project, "replace_column('account', 'euros', 'odd', up='euros % 2', down='odd')")
+    assert project.sql("SELECT euros, odd FROM account") == [(7, 1)]
+
+
+@both
+def test_not_null_the_default_and_indexes_are_carried_over(project):
+    project.begin("integer NOT NULL DEFAULT 5", "CREATE UNIQUE INDEX ix_euros ON account (euros)")
+    change(project, CENTS.replace("100')", "100', default='500')"))
+    project.sql("INSERT INTO account (id, euros) VALUES (2, 2)")
+    project.sql("INSERT INTO account (id, cents) VALUES (3, 300)")
+    assert project.sql("SELECT euros, cents FROM account WHERE id > 1") == [(2, 200), (3, 300)]
+    for _ in ("with both columns", "after the drop"):
+        assert project.sql("INSERT INTO account (id) VALUES (9) RETURNING cents") == [(500,)]
+        for value in ("NULL", "700"):
+            with pytest.raises(IntegrityError):
+                project.sql(f"UPDATE account SET cents = {value} WHERE id = 9")
+        project.sql("DELETE FROM account WHERE id = 9")
+        finish(project)
+    assert [one["name"] for one in sa.inspect(project.engine).get_indexes("account")] == [
+        "ix_cents"
+    ]
+
+
+@postgresql
+def test_a_unique_constraint_is_carried_over(project):
+    project.begin("integer NOT NULL UNIQUE")
+    change(project, RENAME)
+    project.sql("INSERT INTO account (id, balance) VALUES (2, 7) ON CONFLICT (balance) DO NOTHING")
+    finish(project)
+    (constraint,) = sa.inspect(project.engine).get_unique_constraints("account")
+    assert constraint["name"] == "account_balance_key"
+
+
+@both
+@pytest.mark.parametrize(
+    ("column", "more", "named"),
+    [
+        ("integer CHECK (euros > 0)", "SELECT 1", "account_euros_check|CHECK"),
+        ("integer", "CREATE VIEW rich AS SELECT euros FROM account", "view rich"),
+        ("integer", "CREATE INDEX few ON account (euros) WHERE id > 5", "index few"),
+        ("integer UNIQUE", "CREATE TABLE t (e int REFERENCES account (euros))", "t_e_fkey|UNIQUE"),
+        ("integer DEFAULT 1", "SELECT 1", "allows NULL"),
+    ],
+)
+def test_what_would_be_lost_is_refused_by_name(project, column, more, named):
+    project.begin(column, more)
+    with pytest.raises(ConfigError, match=named):
+        change(project, RENAME)
+    assert project.columns() == {"euros", "fax"}
+
+
+@both
+def test_a_mistake_in_an_expression_changes_nothing(project):
+    project.begin("integer NOT NULL")
+    with pytest.raises(DBAPIError, match="pence"):
+        change(project, CENTS.replace("cents /", "pence /"))
+    assert project.columns() == {"euros", "fax"}
+    with pytest.raises(IntegrityError):
+        project.sql("UPDATE account SET euros = NULL")
+
+
+def test_a_revision_without_a_label_is_refused(project):
+    project.begin()
+    project.add("cents", CENTS)
+    with pytest.raises(ConfigError, match='phase = "expand"'):
+        project.upgrade()
+
+
+@both
+@pytest.mark.parametrize("per_migration", [False, True])
+def test_batches_are_committed_and_an_interrupted_fill_goes_on(project, monkeypatch, per_migration):
+    project.given["options"]["transaction_per_migration"] = per_migration
+    rows = ", ".join(f"('k:{n % 3}', {n}, 'x')" for n in range(10))
+    table = 'CREATE TABLE "Order" (k text, n int, "from" text, PRIMARY KEY (k, n))'
+    project.begin("integer", table, f'INSERT INTO "Order" VALUES {rows}')
+    monkeypatch.setattr(work, "_BATCH_ROWS", 4)
+    with monkeypatch.context() as patched:
+        patched.setattr(work.fill_all, "__defaults__", (lambda _: 1 / 0,))
+        with pytest.raises(ZeroDivisionError):
+            change(project, "replace_column('Order', 'from', 'To')")
+    assert project.sql('SELECT count("To") FROM "Order"') == [(4,)]
+    project.upgrade()
+    assert project.sql('SELECT count("To") FROM "Order"') == [(10,)]
+
+
+@both
+def test_a_later_revision_finds_the_column_filled_and_may_copy_the_table(project):
+    project.begin("integer NOT NULL")
+    project.add("cents", CENTS, expand="cents")
+    project.add("copy", "UPDATE account SET fax = cents")
+    project.add(
+        "batch",
+        "with op.batch_alter_table('account') as t: t.alter_column('fax', server_default='')",
+    )
+    project.upgrade()
+    project.sql("UPDATE account SET euros = 8")
+    assert project.sql("SELECT fax, cents FROM account") == [("700", 800)]
+
+
+@pytest.mark.parametrize(
+    "line", ["replace_column('account', 'cents', 'pence')", "op.drop_column('account', 'cents')"]
+)
+def test_a_column_is_not_changed_again_meanwhile(project, line):
+    project.begin()
+    change(project, CENTS)
+    project.add("again", line, expand="again")
+    with pytest.raises((ConfigError, CommandError), match="revision cents"):
+        project.upgrade()
+
+
+@both
+@pytest.mark.parametrize("is_new", [False, True], ids=["before the drop", "after the drop"])
+def test_a_downgrade_needs_no_code(project, is_new):
+    project.begin(
+        "integer NOT NULL", "CREATE INDEX ix_euros ON account (euros)", upgrade=not is_new
+    )
+    change(project, CENTS, "remove_column('account', 'fax')")
+    assert project.columns() == ({"cents"} if is_new else {"euros", "cents", "fax"})
+    project.sql("UPDATE account SET cents = cents + 100")
+    project.alembic("downgrade", "first")
+    assert project.columns() == {"euros", "fax"}
+    with pytest.raises(IntegrityError):
+        project.sql("UPDATE account SET euros = NULL")
+    project.upgrade()
+    assert project.sql("SELECT euros, cents FROM account") == [(8, 800)]
+
+
+@both
+def test_a_required_column_is_removed_only_with_a_default(project):
+    project.begin("integer NOT NULL")
+    with pytest.raises(ConfigError, match="could not insert rows"):
+        change(project, "remove_column('account', 'euros')")
+    project.head = "first"
+    change(project, "remove_column('account', 'euros', default='0')")
+    assert project.sql("INSERT INTO account (id) VALUES (2) RETURNING euros") == [(0,)]
+    finish(project)
+    assert project.columns() == {"fax"}
+
+
+@postgresql
+def test_requests_do_not_queue_behind_an_expansion_that_waits(project):
+    project.begin()
+    upgrading = threading.Thread(target=change, args=(project, CENTS))
+    with project.engine.begin() as report:
+        report.exec_driver_sql("SELECT * FROM account")
+        upgrading.start()
+        wait_until(lambda: project.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        project.sql("SET lock_timeout = '30s'; UPDATE account SET euros = 8")
+    upgrading.join()
+    assert project.sql("SELECT cents FROM account") == [(800,)]
