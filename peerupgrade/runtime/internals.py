@@ -37,6 +37,7 @@ class Internals:
         self.application = declared.application
         self.versions = declared.versions
         self.role = declared.role
+        self.before_start = declared.before_start
         self.after_start = declared.after_start
         self.after_input = declared.after_input
         self.process = process

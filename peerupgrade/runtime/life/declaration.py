@@ -7,7 +7,7 @@ import logging
 import re
 import secrets
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -78,6 +78,7 @@ class Declaration:
         settings: The settings, with the present name if the node is ephemeral.
         standalone: Answers the gates and collections of a standalone node; otherwise None.
         expects_startup: Whether an application's startup follows the next start.
+        before_start: Functions that are awaited first in each start, and may still register hooks.
         after_start: Functions that are called at the end of each start.
         after_input: Functions that are called whenever the state of the node may have changed.
     """
@@ -95,6 +96,7 @@ class Declaration:
         )
         self.role = Role()
         self.expects_startup = False
+        self.before_start: list[Callable[[], Awaitable[None]]] = []
         self.after_start: list[Callable[[], None]] = []
         self.after_input: list[Callable[[], None]] = []
         self.standalone: Standalone | None = None
@@ -145,6 +147,7 @@ class Declaration:
         """Return a new core for a node that has opened these ports."""
         settings, application, role = self.run_settings, self.application, self.role
         gossiping = await self._gossip_config(ports.transport)
+        runs_hooks = not (settings.observer or settings.standalone)
         config = replace(
             self.config,
             joins=role.joins,
@@ -154,7 +157,7 @@ class Declaration:
             takes_over=role.takes_over,
             has_lasting_switches=role.has_lasting_switches,
             collections={name: formats.versions for name, formats in application.formats.items()},
-            steps={} if settings.observer or settings.standalone else application.steps,
+            steps=application.steps if runs_hooks else application.announced_databases,
             installs=application.turns.installs,
             restarts=application.turns.restarts,
             prepares=application.turns.prepares,

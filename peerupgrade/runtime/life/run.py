@@ -146,6 +146,8 @@ class Run:
         is_embedded = role.has_own_program and role.joins and declared.connect is open_ports
         if is_embedded and (warning := ignored_variables(settings)):
             _log.warning("%s", warning)
+        for complete in declared.before_start:
+            await complete()
         # An import blocks the event loop, so after this point it could make the store seem silent.
         if settings.listen and not declared.serves_on_demand:
             server_class()

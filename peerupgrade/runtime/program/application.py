@@ -98,6 +98,7 @@ class Application:
     ) -> None:
         self.name = name
         self.cluster = cluster
+        self._installed = installed
         self.switches = SwitchCallbacks()
         self.hooks = Hooks(parse)
         self.turns = TurnCallbacks(installed)
@@ -119,8 +120,14 @@ class Application:
     @property
     def steps(self) -> Mapping[str, frozenset[Version]]:
         """The hooks and databases, as the node announces them in `Member.steps`."""
+        return {**self.hooks.versions, **self.announced_databases}
+
+    @property
+    def announced_databases(self) -> Mapping[str, frozenset[Version]]:
+        """The part of `steps` that an observer has, too, because it may use the old schema."""
         keys = (announcement(database.name, database.fingerprint) for database in self.databases)
-        return {**self.hooks.versions, **dict.fromkeys(keys, frozenset[Version]())}
+        # Nobody reads this version, but a key that has none would not be sent to the store.
+        return dict.fromkeys(keys, frozenset([self._installed]))
 
     @property
     def formats(self) -> Mapping[str, Formats]:
