@@ -1,3 +1,3 @@
-"""`tests/integrations` runs the tests in `frameworks`, in a directory of their own."""
+"""`tests/integrations` runs the tests in `club` and `frameworks`, in a directory of their own."""
 
-collect_ignore = ["frameworks"]
+collect_ignore = ["club", "frameworks"]

@@ -7,6 +7,7 @@ from tests.guide.blocks import blocks
 
 _PAGES = (
     "containers",
+    "django",
     "embedding",
     "frameworks",
     "job-queues",

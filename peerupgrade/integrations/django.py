@@ -1,0 +1,110 @@
+"""Runs a node inside a Django project.
+
+middleware = node_middleware(node)  # name it in the setting MIDDLEWARE
+migrate_after_deploy(node)
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Container
+from contextlib import AsyncExitStack, ExitStack
+from functools import wraps
+from typing import Any
+
+from asgiref.sync import iscoroutinefunction
+from django.http import HttpRequest, HttpResponse
+
+from peerupgrade.errors import SuspendedError
+from peerupgrade.integrations.django_post_deploy import PostDeploy
+from peerupgrade.integrations.django_schema import in_database_thread
+from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.standing import NOT_STARTED
+
+
+def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[Any], Any]:
+    """Return a Django middleware that keeps each request at one version, under WSGI and ASGI.
+
+    A request gets the status 503 while the node may not serve. The guard ends when the view has
+    returned, so it does not cover the body of a streaming response.
+
+    Args:
+        node: The node. The middleware does not start it.
+        unguarded: The paths of requests that must always work, such as "/health". Give them without
+            the prefix under which the project is mounted.
+    """
+
+    def middleware(get_response: Any) -> Any:
+        guarded = _guarded_async if iscoroutinefunction(get_response) else _guarded_sync
+        return guarded(node, unguarded, get_response)
+
+    vars(middleware).update(sync_capable=True, async_capable=True)
+    return middleware
+
+
+def _guarded_sync(node: Node, unguarded: Container[str], get_response: Any) -> Any:
+    def respond(request: HttpRequest) -> Any:
+        with ExitStack() as stack:
+            if request.path_info not in unguarded:
+                try:
+                    stack.enter_context(node.guard_sync(f"{request.method} {request.path}"))
+                except SuspendedError as error:
+                    return _unavailable(node, error)
+            return get_response(request)
+
+    return respond
+
+
+def _guarded_async(node: Node, unguarded: Container[str], get_response: Any) -> Any:
+    async def respond(request: HttpRequest) -> Any:
+        async with AsyncExitStack() as stack:
+            if request.path_info not in unguarded:
+                try:
+                    await stack.enter_async_context(node.guard(f"{request.method} {request.path}"))
+                except SuspendedError as error:
+                    return _unavailable(node, error)
+            return await get_response(request)
+
+    return respond
+
+
+def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:
+    if not node.is_running and internals_of(node).process.standing() == NOT_STARTED:
+        raise error  # a status would hide this mistake in the set-up
+    body = "This server does not operate at the moment. Try again, or ask another one.\n"
+    return HttpResponse(body, "text/plain", status=503, headers={"Retry-After": "1"})
+
+
+def migrate_after_deploy(node: Node, database: str = "default") -> None:
+    """Run the post-deploy migrations of django-syzygy once the last old process is gone.
+
+    A migration with the attribute `release` runs after the raise to that version. Any other one
+    runs when a process has seen a whole bake time pass in which all members have it. A standalone
+    node runs none of them.
+
+    Args:
+        node: A node that has not started. Django must be set up before it starts.
+        database: The alias in the setting DATABASES. Call this function once for each database.
+    """
+    internals_of(node).before_start.append(PostDeploy(node, database).register)
+
+
+def with_database(check: Callable[[], bool | None]) -> Callable[[], Awaitable[bool | None]]:
+    """Decorator: let a plain health check use Django's models. Put it below `@node.on_health`.
+
+    The check runs in a thread, with new connections. While it hangs, no further one is started.
+    """
+    running: asyncio.Future[bool | None] | None = None
+
+    @wraps(check)
+    async def run() -> bool | None:
+        nonlocal running
+        if (
+            running is None
+            or running.done()
+            or running.get_loop() is not asyncio.get_running_loop()
+        ):
+            running = in_database_thread(check)
+        return await asyncio.shield(running)
+
+    return run

@@ -1,0 +1,166 @@
+"""Decides when the post-deploy migrations of a Django project run.
+
+Theory of operation: Django's table of migrations says what is due. There are two proofs that the
+release which still needs the old schema is gone:
+
+- The raise to the `release` that a migration names. A hook then runs it, together with the earlier
+  post-deploy migrations that it depends on, because every member has had those at least as long.
+- A whole bake time in which all members have had the same post-deploy migrations
+  (`core/data/contractions.py`). This covers a migration that names no release, and one for which
+  no hook is due, as at the adoption or on a new store.
+
+Only a raise makes the cluster refuse the old release. So each start also checks that the database
+still has what the models map.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from hashlib import blake2b
+
+from django.db import Error as DatabaseError
+from msgspec.structs import replace
+
+from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import DataError, RefusedError, VersionError
+from peerupgrade.integrations import django_schema as schema
+from peerupgrade.integrations.django_schema import Migration, in_database_thread
+from peerupgrade.runtime.life.catching_up import read_clearance
+from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.hook_callbacks import StepContext
+from peerupgrade.wording.secrecy import masked
+
+_log = logging.getLogger("peerupgrade")
+
+_CHECK_S = 5.0
+_PAUSE_S = 2.0
+
+
+class PostDeploy:
+    """The post-deploy migrations of one database. It implements `databases.Database`."""
+
+    def __init__(self, node: Node, alias: str) -> None:
+        self._node, self._alias = node, alias
+        self.name = f"post-deploy-{alias}"
+        self.fingerprint = ""
+
+    async def register(self) -> None:
+        """Add the hooks and the database to the node. Only at its start is Django surely set up."""
+        if self.fingerprint or self._node.settings.standalone:
+            return
+        migrations = await in_database_thread(schema.post_deploy_migrations, self._alias)
+        for release in set(filter(None, map(self._release, migrations))):
+            self._node.migration(str(release), name=self.name, last=True)(self._after_raise)
+        names = " ".join(map(str, migrations))
+        self.fingerprint = blake2b(names.encode(), digest_size=6).hexdigest()
+        internals_of(self._node).application.databases.append(self)
+
+    def _release(self, migration: Migration) -> Version | None:
+        """Return the version that a migration names; None if it is absent, misspelt or retired."""
+        if migration.release and isinstance(migration.release, str):
+            with suppress(VersionError):
+                return self._node.scheme.parse(migration.release)
+        return None
+
+    async def prepare(self, acting: Version | None) -> None:
+        """Refuse a release that the database has left behind, whatever the acting version is.
+
+        Raises:
+            RefusedError: The database lacks something that this release maps.
+        """
+        if self._node.settings.standalone:
+            return
+        try:
+            async with asyncio.timeout(_CHECK_S):
+                removed = await in_database_thread(schema.removed_by_later_release, self._alias)
+        except (DatabaseError, TimeoutError) as error:  # Django starts without its database, too
+            _log.warning("The database %r was not checked: %s", self._alias, masked(repr(error)))
+            return
+        if removed:
+            raise RefusedError(
+                f"this release is too old for the database {self._alias!r}, which {removed}",
+                hint="deploy the later release; or first take its migrations back with its own"
+                " `manage.py migrate APP NAME`",
+            )
+
+    async def catch_up(self, clearance: Clearance) -> Wait | None:
+        """Run the due migrations that no hook will run, once the cluster allows it."""
+        pending = await in_database_thread(schema.pending, self._alias)
+        installed = self._node.status().installed
+        due, waits = [], []
+        for migration in pending:
+            release = self._release(migration)
+            if migration.release != "" and (release is None or release > installed):
+                reason = f"its release {migration.release!r} is no version that this program has"
+                waits.append(_named(migration, Wait(reason, needs_operator=True)))
+            elif (release, self.name) in clearance.skipped:
+                reason = "its hook was skipped. Apply it with `manage.py migrate`"
+                waits.append(_named(migration, Wait(reason, needs_operator=True)))
+            elif release is None and clearance.data < installed:  # it may belong to that version
+                waits.append(_named(migration, Wait(f"the upgrade to {installed} is not complete")))
+            elif release is None or release <= clearance.data:
+                due.append(migration)
+        wait = await self._run(due, clearance.halt or clearance.doubt)
+        return max(filter(None, (wait, *waits)), key=lambda one: one.needs_operator, default=None)
+
+    async def _after_raise(self, context: StepContext) -> None:
+        version = self._node.scheme.parse(context.version)
+        while wait := await self._run_release(version):
+            if wait.needs_operator:
+                raise DataError(wait.reason)
+            await context.save({"note": wait.reason})
+            await asyncio.sleep(_PAUSE_S)
+        await context.save(None, done=1, total=1)  # see `Clearance.skipped`
+
+    async def _run_release(self, version: Version) -> Wait | None:
+        pending = await in_database_thread(schema.pending, self._alias)
+        lookout = Lookout(self.name, self.fingerprint)
+        clearance = await read_clearance(internals_of(self._node).started, lookout)
+
+        def is_proved(migration: Migration) -> bool:
+            if (release := self._release(migration)) is None:
+                return migration.release == ""
+            return release <= version and (release, self.name) not in clearance.skipped
+
+        named = [migration for migration in pending if self._release(migration) == version]
+        needed = {key for migration in named for key in (migration.key, *migration.needs)}
+        due = [
+            migration for migration in pending if migration.key in needed and is_proved(migration)
+        ]
+        # The raise takes the place of the time. But a release with this version may lack a
+        # migration that was added to the version later.
+        doubt = clearance.doubt
+        return await self._run(due, None if doubt and doubt.until_ms else doubt)
+
+    async def _run(self, due: Sequence[Migration], hindrance: Wait | None) -> Wait | None:
+        """Apply all the migrations, or return why they wait. Mistakes are reported first."""
+        keys = {migration.key for migration in due}
+        for migration in due:
+            if lacking := next((key for key in migration.needs if key not in keys), None):
+                reason = f"it needs {'.'.join(lacking)}, which is neither applied nor due"
+                return _named(migration, Wait(reason, needs_operator=True))
+            if migration.mapped:
+                reason = f"it removes {migration.mapped}, which this release still has"
+                return _named(migration, Wait(reason, needs_operator=True))
+        for migration in due:
+            if hindrance is not None:
+                return _named(migration, hindrance)
+            try:
+                is_applied = await in_database_thread(schema.apply, self._alias, migration.key)
+            except Exception as error:
+                cause = str(error).strip().partition("\n")[0]
+                raise DataError(
+                    f"{migration} has failed with {type(error).__name__}: {cause}"
+                ) from error
+            if not is_applied:
+                return _named(migration, Wait("another process is migrating"))
+            _log.info("The post-deploy migration %s is applied.", migration)
+        return None
+
+
+def _named(migration: Migration, wait: Wait) -> Wait:
+    return replace(wait, reason=f"the migration {migration} waits, because {wait.reason}")

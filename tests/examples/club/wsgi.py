@@ -1,0 +1,8 @@
+import os
+
+from cluster import node
+from django.core.wsgi import get_wsgi_application
+
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")
+application = get_wsgi_application()
+node.start_in_thread()

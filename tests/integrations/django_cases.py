@@ -1,0 +1,308 @@
+"""Tests that need Django set up. `test_django.py` runs them in a process of their own."""
+
+import asyncio
+import sys
+import threading
+from pathlib import Path
+from types import SimpleNamespace
+from uuid import uuid4
+
+import django
+import pytest
+import pytest_asyncio
+from django.core.management import call_command
+from django.db import connection, connections
+from django.test import RequestFactory, override_settings
+
+from peerupgrade import ConfigError, Node, RefusedError, Settings, SuspendedError
+from peerupgrade.core.messages.requests import SetHold, SkipMigration
+from peerupgrade.integrations import django_post_deploy, django_schema
+from peerupgrade.integrations.django import migrate_after_deploy, node_middleware, with_database
+from peerupgrade.integrations.django_schema import in_database_thread
+from peerupgrade.runtime.life import catching_up
+from peerupgrade.runtime.node import internals_of
+from peerupgrade.testing import Cluster, stand_alone
+from tests.support.waiting import WAIT_S, eventually, until
+
+pytestmark = pytest.mark.asyncio
+django.setup()
+
+MIGRATION = """
+from django.db import models
+from django.db.migrations import *
+from syzygy import Stage
+class Migration(Migration):
+    dependencies = [("club", {after!r})]
+    operations = [{operations}]
+    {attributes}
+"""
+POST = "stage = Stage.POST_DEPLOY"
+
+
+def execute(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+
+async def sql(statement):
+    return await in_database_thread(execute, statement)
+
+
+async def migrate():
+    await in_database_thread(lambda: call_command("migrate", verbosity=0, skip_checks=True))
+
+
+class Project:
+    """The example's app with further migrations. Its table has the unmapped columns a and b."""
+
+    def __init__(self, directory):
+        self.directory, self.last, self.cluster = directory, "first", Cluster()
+
+    def add(self, name, operations, attributes=""):
+        text = MIGRATION.format(after=self.last, operations=operations, attributes=attributes)
+        (self.directory / f"{name}.py").write_text(text)
+        sys.path_importer_cache.pop(str(self.directory), None)
+        self.last = name
+
+    def drop(self, field, release=""):
+        self.add(f"drop_{field}", f"RemoveField('player', {field!r})", f"release = {release!r}")
+
+    async def start(self, name, *changes, release=migrate_after_deploy, **settings):
+        settings = {"ephemeral": True, "bake_s": 0, "changes": changes} | settings
+        return await self.cluster.start(name, release=release, **settings)
+
+    async def start_old(self, *changes, **settings):
+        """Start a member that announces the present migrations, and never reads later ones."""
+
+        def release(node):
+            database = django_post_deploy.PostDeploy(node, "default")
+            database.catch_up = lambda _: asyncio.sleep(0)
+            internals_of(node).before_start.append(database.register)
+
+        return await self.start("old", *changes, release=release, **settings)
+
+    async def stop(self, name):
+        await self.cluster.stop(name, leave=True)
+
+    async def applied(self):
+        return [name for (name,) in await sql("SELECT name FROM django_migrations ORDER BY id")][2:]
+
+    async def applies(self, *names):
+        async def has_them():
+            return await self.applied() == list(names)
+
+        await eventually(has_them, interval_s=0.02)
+
+    async def waits(self, reason, applied=()):
+        """Wait until `why` gives a reason, and check that nothing else was applied."""
+        *_, node = self.cluster.nodes.values()
+
+        async def is_given():
+            return reason in " ".join(
+                one.evidence for one in (await node.operations.report()).blockers
+            )
+
+        await eventually(is_given, interval_s=0.02)
+        assert await self.applied() == list(applied)
+
+
+@pytest_asyncio.fixture
+async def project(tmp_path, monkeypatch):
+    monkeypatch.setattr(catching_up, "_PAUSE_S", 0.02)
+    monkeypatch.setattr(django_post_deploy, "_PAUSE_S", 0.02)
+    made = Project(tmp_path / f"m{uuid4().hex}")
+    made.directory.mkdir()
+    (made.directory / "__init__.py").touch()
+    (made.directory / "first.py").write_text(Path("club/migrations/0001_initial.py").read_text())
+    fields = (f"AddField('player', {name!r}, models.TextField(null=True))" for name in "ab")
+    made.add("second", ", ".join(fields))
+    monkeypatch.syspath_prepend(tmp_path)
+    with override_settings(MIGRATION_MODULES={"club": made.directory.name}):
+        await migrate()
+        yield made
+        await made.cluster.stop_all()
+        await until(lambda: all(one.name != "peerupgrade-call" for one in threading.enumerate()))
+    for table in ("club_player", "django_migrations"):
+        await sql(f"DROP TABLE IF EXISTS {table}")
+
+
+@pytest.mark.parametrize("observer", [False, True])
+async def test_a_migration_without_a_name_waits_for_the_last_old_process(project, observer):
+    await project.start_old(observer=observer)
+    project.drop("a")
+    await project.start("new")
+    await project.waits("club.drop_a waits, because a release with other migrations runs")
+    await project.stop("old")
+    await project.applies("drop_a")
+
+
+async def test_a_raise_runs_what_it_has_proved_and_nothing_later(project):
+    await project.start_old()
+    project.drop("a")
+    project.drop("b", "one")
+    project.add("later", "RunSQL('SELECT 1')", f"{POST}; release = 'two'")
+    node = await project.start("new", "one", "two")
+    await project.start("other", "one", release=None)
+    await project.waits("the upgrade to two is not complete")
+    await project.stop("old")
+    await node.wait_migrated("one", WAIT_S)
+    assert await project.applied() == ["drop_a", "drop_b"]
+    await project.stop("other")
+    await project.applies("drop_a", "drop_b", "later")
+
+
+async def test_a_hook_waits_for_a_member_of_its_version_that_lacks_the_migration(project):
+    await project.start("oldest", release=None)
+    await project.start_old("one")
+    project.drop("a", "one")
+    await project.start("new", "one")
+    await project.stop("oldest")
+    await project.waits("a release with other migrations")
+    await project.stop("old")
+    await project.applies("drop_a")
+
+
+async def test_on_an_empty_store_it_waits_for_the_bake_time_and_for_a_hold(project):
+    project.drop("a", "one")
+    node = await project.start("slow", "one", bake_s=900)
+    await project.waits("no raise has shown")
+    await node.operations.submit(SetHold("ann", "not now"))
+    await project.stop("slow")
+    await project.start("quick", "one")
+    await project.waits("because the acting version is held")
+    await project.cluster.release_hold()
+    await project.applies("drop_a")
+
+
+@pytest.mark.parametrize("release", ["eno", 2.0, 0, None])
+async def test_a_wrong_name_never_counts_as_none(project, release):
+    project.drop("a", release)
+    await project.start("new", "one")
+    await project.waits(f"its release {release!r} is no version")
+
+
+@pytest.mark.parametrize(
+    ("operation", "named"),
+    [("RemoveField('player', 'fax')", "club.Player.fax"), ("DeleteModel('Player')", "club.Player")],
+)
+async def test_what_is_mapped_stays(project, operation, named):
+    project.add("early", operation)
+    await project.start("new")
+    await project.waits(f"it removes {named}, which")
+
+
+async def test_a_forgotten_pre_deploy_migration_is_named_and_not_run(project):
+    project.add("forgotten", "RunSQL('SELECT 1')")
+    project.drop("a")
+    await project.start("new")
+    await project.waits("it needs club.forgotten")
+
+
+async def test_a_skipped_hook_stays_skipped(project):
+    await project.start_old()
+    project.add("broken", "RunSQL('SELECT absent')", f"{POST}; release = 'one'")
+    node = await project.start("new", "one")
+    await project.stop("old")
+    await project.waits("club.broken has failed")
+    await node.operations.submit(
+        SkipMigration(node.scheme.parse("one"), "post-deploy-default", "ann")
+    )
+    await project.waits("its hook was skipped")
+
+
+@pytest.mark.parametrize("atomic", [True, False])
+async def test_several_members_apply_a_migration_once(project, atomic):
+    await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
+    how = "" if atomic or connection.vendor == "sqlite" else "CONCURRENTLY"
+    operations = (
+        "RunSQL('UPDATE club_player SET points = points + 1'),"
+        "RunPython(lambda *_: __import__('time').sleep(0.2)),"
+        f"RunSQL('CREATE INDEX {how} IF NOT EXISTS by_points ON club_player (points)')"
+    )
+    project.add("count", operations, f"{POST}; atomic = {atomic}")
+    calls = [in_database_thread(django_schema.apply, "default", ("club", "count")) for _ in "abc"]
+    assert any(await asyncio.wait_for(asyncio.gather(*calls), WAIT_S))
+    assert await sql("SELECT points FROM club_player") == [(1,)]
+
+
+@pytest.mark.parametrize(
+    ("operation", "lacking"),
+    [
+        ("RemoveField('player', 'fax')", "the column of club.Player.fax"),
+        ("DeleteModel('Player')", "the table of club.Player"),
+    ],
+)
+async def test_a_release_is_refused_once_the_database_has_left_it_behind(
+    project, operation, lacking
+):
+    await sql("INSERT INTO django_migrations VALUES (99, 'club', 'addition', '2030-01-01')")
+    await project.start("early")
+    await project.stop("early")
+    project.add("removal", operation)
+    await migrate()
+    (project.directory / "removal.py").unlink()
+    with pytest.raises(RefusedError, match=f"club.removal, and lacks {lacking}"):
+        await project.start("late")
+
+
+async def test_a_database_that_is_down_does_not_stop_the_start(project, monkeypatch):
+    project.drop("a")
+    with monkeypatch.context() as patched:
+        patched.setitem(connections.settings["default"], "NAME", "absent/database")
+        await project.start("new")
+    await project.applies("drop_a")
+
+
+async def test_a_standalone_node_never_touches_the_database(monkeypatch):
+    monkeypatch.delattr(django_post_deploy, "schema")
+    node = Node(Settings(ephemeral=True, changes=[]))
+    migrate_after_deploy(node)
+    stand_alone(node)
+    async with node:
+        assert node.operating == "0"
+
+
+async def test_mistakes_in_the_set_up_are_named(project):
+    with pytest.raises(ConfigError, match="give one of these: default"):
+        await project.start("a", release=lambda node: migrate_after_deploy(node, "main"))
+    with override_settings(INSTALLED_APPS=["club"]), pytest.raises(ConfigError, match="syzygy"):
+        await project.start("a")
+
+
+async def test_a_health_check_can_query_and_does_not_pile_up():
+    may_end, answers = threading.Event(), []
+
+    @with_database
+    def check():
+        answers.append(execute("SELECT 1"))
+        return not may_end.wait(WAIT_S)
+
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(check(), 0.01)
+    may_end.set()
+    assert await check() is False
+    assert answers == [[(1,)]]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_the_middleware_guards_or_refuses(is_async):
+    node = Node(Settings(name="a", installed="2.0", quarantine_s=0), connect=Cluster().connect)
+
+    def view(_request):
+        return SimpleNamespace(status_code=200, guards=internals_of(node).process.run.guards.count)
+
+    async def async_view(request):
+        return view(request)
+
+    async def get(path):
+        handle = node_middleware(node, unguarded={"/health"})(async_view if is_async else view)
+        response = handle(RequestFactory().get(path, SCRIPT_NAME="/prefix"))
+        return await response if is_async else response
+
+    with pytest.raises(SuspendedError, match="was not started"):
+        await get("/")
+    async with node:
+        assert [(await get(path)).guards for path in ("/", "/health")] == [1, 0]
+    assert [(await get(path)).status_code for path in ("/", "/health")] == [503, 200]

@@ -1,0 +1,253 @@
+"""The Django project in `tests/examples/club`, and its way through three changes under load."""
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections import Counter
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import aiohttp
+import psycopg
+import pytest
+
+from peerupgrade.adapters.embedded.address import free_port
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from tests.support.guide import programs
+from tests.support.postgres import IS_INSTALLED, postgres
+from tests.support.waiting import WAIT_S, eventually, until, until_in_thread
+
+EXAMPLE = Path(__file__).parents[1] / "examples/club"
+BAKE_S = 15  # every other setting has its default
+
+
+@pytest.fixture
+def postgresql(monkeypatch):
+    if not IS_INSTALLED:
+        pytest.skip("apt install postgresql")
+    with postgres() as url:
+        place = {"HOST": "127.0.0.1", "PORT": str(urlsplit(url).port)}
+        for name, value in (place | {"USER": "postgres", "DATABASE": "postgres"}).items():
+            monkeypatch.setenv(f"PG{name}", value)
+        yield
+
+
+@pytest.fixture
+def sqlite(monkeypatch):
+    monkeypatch.delenv("PGDATABASE", raising=False)
+
+
+def python(directory, *words, succeeds=True, **variables):
+    ran = subprocess.run(
+        [sys.executable, *words],
+        cwd=directory,
+        env=os.environ | variables,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ran.returncode == 0) == succeeds, ran.stdout + ran.stderr
+    return ran.stdout + ran.stderr
+
+
+def test_the_example_follows_the_guide_and_passes_its_tests(tmp_path, sqlite):
+    home = shutil.copytree(EXAMPLE, tmp_path / "club")
+    assert programs()["cluster"].endswith((home / "cluster.py").read_text())
+    assert "Ran 2 tests" in python(home, "manage.py", "test", PEERUPGRADE_STANDALONE="true")
+
+
+@pytest.mark.parametrize(
+    "database", ["postgresql", pytest.param("sqlite", marks=pytest.mark.trial)]
+)
+def test_the_cases(database, tmp_path, request):
+    request.getfixturevalue(database)
+    home = shutil.copytree(EXAMPLE, tmp_path / "club")
+    cases = Path(__file__).with_name("django_cases.py")
+    options = ("--tb=short", "-pno:cacheprovider", f"--basetemp={tmp_path / 'cases'}")
+    python(home, "-m", "pytest", cases, *options, DJANGO_SETTINGS_MODULE="settings")
+
+
+# --- three changes under load ---------------------------------------------------------------------
+
+
+def edit(file, old, new=""):
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+def pull_request(base, directory, old, new="", *, change=""):
+    """Change the model as the guide says, and run the project's tests."""
+    home = shutil.copytree(base, directory, ignore=shutil.ignore_patterns("__pycache__"))
+    edit(home / "club/models.py", old, new)
+    python(home, "manage.py", "makemigrations", PEERUPGRADE_STANDALONE="true")
+    if change:
+        edit(home / "cluster.py", "]))", f"{change!r}, ]))")
+        post_deploy = max(home.glob("club/migrations/0*.py"))
+        edit(post_deploy, "    dependencies", f"    release = {change!r}\n    dependencies")
+    python(home, "manage.py", "test", PEERUPGRADE_STANDALONE="true")
+    return home
+
+
+def without_peerupgrade(directory):
+    home = shutil.copytree(EXAMPLE, directory)
+    (home / "cluster.py").unlink()
+    edit(home / "wsgi.py", "from cluster import node")
+    edit(home / "wsgi.py", "node.start_in_thread()")
+    edit(home / "settings.py", '"cluster.middleware"')
+    return home
+
+
+def columns(database="postgres"):
+    """Return the default of each column of the players."""
+    query = "SELECT column_name, column_default FROM information_schema.columns"
+    with psycopg.connect(dbname=database) as connection:
+        return dict(connection.execute(f"{query} WHERE table_name = 'club_player'"))
+
+
+class Platform:
+    """Runs two servers behind a balancer, and clients that check every answer without a retry."""
+
+    def __init__(self, session):
+        self.session, self.processes, self.servers = session, [], {}
+        self.open, self.good, self.bad = Counter(), 0, []
+
+    def spawn(self, home, *words):
+        options = {"cwd": home, "stdout": subprocess.DEVNULL, "process_group": 0}
+        self.processes.append(subprocess.Popen([sys.executable, *words], **options))
+        return self.processes[-1]
+
+    async def stop(self, process):
+        assert process.poll() is None
+        process.terminate()
+        assert await asyncio.to_thread(process.wait, WAIT_S) == 0
+
+    def close(self):
+        for process in self.processes:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    async def deploy(self, home):
+        await asyncio.to_thread(python, home, "manage.py", "migrate", "--pre-deploy")
+        for _ in range(2):
+            await self._add_server(home)
+            if len(self.servers) > 2:
+                await self._remove_server(next(iter(self.servers)))
+
+    async def _add_server(self, home):
+        port = free_port()
+        server = self.spawn(home, "-m", "gunicorn", "wsgi", f"--bind=127.0.0.1:{port}", "-w2")
+
+        async def is_ready():
+            assert server.poll() is None
+            with suppress(aiohttp.ClientConnectorError):
+                return await self._score(port, "probe", 0)
+
+        await eventually(is_ready)
+        self.servers[port] = server
+        await self.serves_more()
+
+    async def _remove_server(self, port):
+        server = self.servers.pop(port)
+        await until(lambda: not self.open[port])
+        await self.stop(server)
+
+    async def serves_more(self):
+        goal = self.good + 20
+        await until(lambda: self.bad or self.good >= goal)
+        assert self.bad == []
+
+    async def _score(self, port, name, points):
+        async with self.session.post(f"http://127.0.0.1:{port}/score/{name}/{points}") as response:
+            return await response.json() if response.ok else response.status
+
+    async def client(self, prefix):
+        expected = Counter()
+        await until(lambda: self.servers)
+        for number in count():
+            name, port = f"{prefix}{number // 5}", list(self.servers)[number % len(self.servers)]
+            expected[name] += number
+            self.open[port] += 1
+            (answer,) = await asyncio.gather(
+                self._score(port, name, number), return_exceptions=True
+            )
+            self.open[port] -= 1
+            if answer == {"name": name, "points": expected[name]}:
+                self.good += 1
+            else:
+                self.bad.append(answer)
+            await asyncio.sleep(0.05)
+
+
+async def why_says(text):
+    command = [sys.executable, "-m", "peerupgrade", "why", "--cluster", "shop", "--json"]
+    options = {"capture_output": True, "text": True}
+    await until_in_thread(lambda: text in subprocess.run(command, check=False, **options).stdout)
+
+
+async def three_changes(platform, before, adoption, no_pager, ranks):
+    await platform.deploy(before)
+    await platform.deploy(adoption)
+    await why_says("remove_player_fax waits")
+    await until_in_thread(lambda: "fax" not in columns(), BAKE_S + WAIT_S)
+
+    await platform.deploy(no_pager)
+    await platform.deploy(adoption)  # a rollback within the bake time
+    daemon = platform.spawn(adoption, "manage.py", "leader")
+    await platform.deploy(no_pager)
+    await asyncio.sleep(BAKE_S + 3)
+    assert "pager" in columns()  # the old daemon reads it
+    with psycopg.connect() as report:  # a long transaction must not make the requests wait
+        report.execute("SELECT * FROM club_player")
+        await platform.stop(daemon)
+        await asyncio.sleep(BAKE_S)
+        await why_says("lock timeout")
+        await platform.serves_more()
+    await until_in_thread(lambda: "pager" not in columns())
+    late = await asyncio.to_thread(python, adoption, "wsgi.py", succeeds=False)
+    assert "RefusedError" in late
+
+    await platform.deploy(ranks)
+    assert columns()["rank"] == "1"  # for the rows that the previous release inserts
+    await until_in_thread(lambda: columns()["rank"] is None, BAKE_S + WAIT_S)
+    await platform.serves_more()
+
+
+@pytest.mark.trial
+@pytest.mark.asyncio
+async def test_three_changes_in_a_row_under_load(tmp_path, postgresql, monkeypatch):
+    before = without_peerupgrade(tmp_path / "0")
+    adoption = pull_request(EXAMPLE, tmp_path / "1", 'fax = models.TextField(default="")')
+    no_pager = pull_request(
+        adoption, tmp_path / "2", 'pager = models.TextField(default="")', change="no-pager"
+    )
+    rank = "rank = models.IntegerField(default=1)\n    points ="
+    ranks = pull_request(no_pager, tmp_path / "3", "points =", rank)
+
+    async with EmbeddedServer(tmp_path / "store") as store, aiohttp.ClientSession() as session:
+        monkeypatch.setenv("PEERUPGRADE_STORE", store.url)
+        monkeypatch.setenv("PEERUPGRADE_BAKE_S", str(BAKE_S))
+        platform = Platform(session)
+        clients = [asyncio.create_task(platform.client(name)) for name in ("ann", "bob")]
+        try:
+            await three_changes(platform, before, adoption, no_pager, ranks)
+        finally:
+            for client in clients:
+                client.cancel()
+            await asyncio.wait(clients)
+            platform.close()
+    print(f"{len(platform.bad)} bad requests of {platform.good + len(platform.bad)}")
+
+    with psycopg.connect(autocommit=True) as connection:
+        connection.execute("CREATE DATABASE laptop")
+    laptop = {"PGDATABASE": "laptop", "PEERUPGRADE_STANDALONE": "true"}
+    python(ranks, "manage.py", "migrate", **laptop)
+    assert columns("laptop") == columns()
+    for branch in (ranks, adoption):
+        python(branch, "wsgi.py", **laptop)
