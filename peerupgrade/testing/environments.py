@@ -14,7 +14,7 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -209,7 +209,10 @@ class InstalledCluster:
         self._disks[name] = await self._call(self._homes.pop(name), "", "crash", name)
 
     async def stop_all(self) -> None:
-        """End all nodes."""
+        """End all nodes, and let their releases clean up."""
+        for name in list(self._homes):
+            with suppress(Exception):  # the test has its result, and the process may be gone
+                await self.crash(name)
         for process in self._processes.values():
             process.end()
 

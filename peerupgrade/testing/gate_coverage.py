@@ -11,6 +11,7 @@ from typing import Any
 
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.runtime.node import Node
+from peerupgrade.testing import reach
 from peerupgrade.testing.gates import Gate, Releases, find_gates
 
 
@@ -33,6 +34,8 @@ class GateCoverage:
         @wraps(original)
         def is_active(node: Node, version: str, **options: Any) -> bool:
             caller = sys._getframe(1)  # noqa: SLF001 - a stack walk for each gate would be slow
+            if caller.f_globals is vars(reach):
+                caller = caller.f_back or caller
             answer = original(node, version, **options)
             self._answers[caller.f_code.co_filename, caller.f_lineno].add(answer)
             return answer

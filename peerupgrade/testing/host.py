@@ -25,6 +25,8 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.reference_model.store.state import StoreState
 from peerupgrade.testing.local_cluster import Cluster
 from peerupgrade.testing.memory import MemoryDisk, Receive
+from peerupgrade.testing.programs import of_rolling
+from peerupgrade.testing.reach import Reach
 from peerupgrade.testing.virtual_time import JumpingSelector, VirtualTimeLoop
 
 
@@ -95,6 +97,7 @@ class _Host:
         self._store = _Store(connection)
         self._cluster = Cluster(seed, self._store)
         self._shared: dict[str, Any] = {}
+        self._reach: Reach | None = None
         self._loop = VirtualTimeLoop(_Clock(self._rest))
         self._calls: set[asyncio.Task[None]] = set()
 
@@ -138,6 +141,8 @@ class _Host:
         try:
             value = getattr(target, method)(*args, **kwargs)
             ended = ("ended", number, True, await value if inspect.isawaitable(value) else value)
+            if self._reach is not None:
+                self._reach.check()
         except Exception as error:  # noqa: BLE001 - it is the program's, and the test's to judge
             ended = ("ended", number, False, _portable(error))
         self._connection.send(ended)
@@ -145,16 +150,17 @@ class _Host:
     # --- called by name ---------------------------------------------------------------------------
 
     async def start(
-        self, name: str, installed: str, disk: PersistedState | None, **settings: Any
+        self, name: str, installed: str, disk: PersistedState | None, newest: str, **settings: Any
     ) -> None:
         """Start a node in this child process of a test.
 
         `disk` is the state that the node saved when it last ran, perhaps with another release; None
-        for a new node.
+        for a new node. `newest` is the version at which the test ends.
         """
+        self._reach = self._reach or Reach(newest)
         self._cluster.disks[name] = MemoryDisk(disk)
         await self._cluster.start(
-            name, installed, lambda node: self._release(node, self._shared), **settings
+            name, installed, of_rolling(self._release, self._shared, self._reach), **settings
         )
 
     async def stop(self, name: str) -> PersistedState:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from random import Random
 from typing import Any, TypeAlias
 
@@ -25,6 +25,7 @@ from peerupgrade.testing.memory import (
     MemoryStore,
     Server,
 )
+from peerupgrade.testing.programs import running
 from peerupgrade.testing.standstill import PATIENCE_S, Standstill
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
@@ -60,6 +61,7 @@ class Cluster:
         self._rng = Random(seed)
         self.disks: dict[str, MemoryDisk] = {}
         self._connections: dict[str, MemoryConnection] = {}
+        self._exits: dict[str, AsyncExitStack] = {}
         self._started: dict[str, tuple[Release | None, dict[str, Any]]] = {}
         self.patience_s: float | None = PATIENCE_S
         in_memory = self.store if isinstance(self.store, MemoryCluster) else None
@@ -77,7 +79,7 @@ class Cluster:
             installed: The installed version. If the setting `changes` lists named changes in place
                 of version numbers, "" means the last of them.
             release: A function or class that gets the node before it starts, and returns your
-                program.
+                program. It may be an async function, or a context manager that ends with the node.
             settings: Further settings of the node.
 
         Raises:
@@ -94,8 +96,10 @@ class Cluster:
             **settings,
         }
         node = Node(Settings(name=name, installed=installed, **given), connect=self.connect)
-        program = release(node) if release is not None else None
-        await node.start()
+        async with AsyncExitStack() as stack:
+            program = await stack.enter_async_context(running(release, node)) if release else None
+            await node.start()
+            self._exits[name] = stack.pop_all()
         self.nodes[name], self.programs[name] = node, program
         self._started[name] = (release, settings)
         self._connections[name] = self._connections[node.settings.name]  # it may be generated
@@ -117,12 +121,16 @@ class Cluster:
     async def stop(self, name: str, *, leave: bool = False) -> None:
         """Stop a node gracefully. It stays a member of the cluster unless `leave` is true."""
         self.programs.pop(name)
-        await self.nodes.pop(name).stop(leave=leave)
+        try:
+            await self._exits.pop(name).aclose()
+        finally:
+            await self.nodes.pop(name).stop(leave=leave)
 
     async def crash(self, name: str) -> None:
         """Kill a node, so that it cannot tell the cluster. Its disk remains."""
         self.programs.pop(name)
         await self.nodes.pop(name).kill()
+        await self._exits.pop(name).aclose()
 
     async def stop_all(self) -> None:
         """End all nodes."""

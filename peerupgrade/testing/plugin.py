@@ -97,5 +97,8 @@ class _CoverageReport:
         missing, count = self._coverage.missing(), self._coverage.count
         terminalreporter.section("gate coverage")
         terminalreporter.write_line(f"{count - len(missing)} of {count} gates")
+        if not count:
+            warning = "warning: no gate was found; give --gate-coverage your program's directory"
+            terminalreporter.write_line(warning, yellow=True)
         for line in missing:
             terminalreporter.write_line(line)

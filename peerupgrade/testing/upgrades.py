@@ -12,7 +12,9 @@ from random import Random
 from typing import Any, TypeAlias
 
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.errors import (
+    ConfigError,
     ConflictError,
     RefusedError,
     StaleVersionError,
@@ -23,6 +25,8 @@ from peerupgrade.reading.declarations import check_ordered
 from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
 from peerupgrade.testing.local_cluster import Cluster
+from peerupgrade.testing.programs import of_rolling
+from peerupgrade.testing.reach import NotReachedError, Reach
 from peerupgrade.testing.standstill import StandstillError
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
@@ -30,6 +34,8 @@ from peerupgrade.testing.virtual_time import VirtualTimeLoop
 # `shared` stands for whatever outlives the nodes, such as databases and queues.
 SharedRelease: TypeAlias = Callable[[Any, dict[str, Any]], Any] | Installed
 Operation: TypeAlias = Callable[[Any, dict[str, Any], Random], Awaitable[None]]
+
+_Settings: TypeAlias = dict[str, dict[str, Any]]  # by version, the old one first
 
 _REPLAYS_MAX = 200
 # A program that follows the rules meets these during an upgrade, and repeats the operation.
@@ -71,6 +77,8 @@ def rolling(  # noqa: PLR0913 - all are keywords
     moves: int = 30,
     downgrades: bool = False,
     changes: Sequence[str] = (),
+    versions: tuple[str, str] | None = None,
+    version_scheme: str = "pep440",
 ) -> Callable[[Operation], Callable[[], None]]:
     """Decorator: make a test that repeats an operation while a cluster is upgraded at random.
 
@@ -86,7 +94,8 @@ def rolling(  # noqa: PLR0913 - all are keywords
 
     Args:
         old: The release before the upgrade, as a function `old(node, shared)` that returns a
-            program. For a release in an environment of its own, see `Installed`.
+            program. It may be an async function, or a context manager that ends with its node. For
+            a release in an environment of its own, see `Installed`.
         new: The release after the upgrade.
         nodes: The size of the cluster.
         seeds: The number of upgrades to run, each with another order of events.
@@ -95,13 +104,17 @@ def rolling(  # noqa: PLR0913 - all are keywords
         downgrades: Whether to complete the upgrade halfway through, and then let an operator try to
             lower the acting version again and to put the old release back.
         changes: The named changes of the new release, if you use those in place of version numbers.
-            The old release lacks the last change. If this is empty, the releases are 1.0 and 2.0.
+            The old release lacks the last change.
+        versions: The versions of the old and the new release; by default 1.0 and 2.0. The test
+            fails if a gate, format or hook names a later one.
+        version_scheme: The scheme of `versions`.
 
     Returns:
         A test without parameters. A failure has notes: its seed, and the shortest sequence of
         events that still fails.
     """
     check_ordered("changes", changes)
+    settings = _settings(tuple(changes), versions, version_scheme)
 
     def decorate(operation: Operation) -> Callable[[], None]:
         def test() -> None:
@@ -113,12 +126,14 @@ def rolling(  # noqa: PLR0913 - all are keywords
                 for seed in range(first_seed, first_seed + seeds):
                     drawn = _draw(Random(seed), nodes, moves, downgrades)
                     make = partial(make_cluster, seed)
-                    play = partial(_run, operation, (old, new), tuple(changes), nodes, make)
+                    play = partial(_run, operation, (old, new), settings, nodes, make)
                     try:
                         error = play(drawn)
                     except StandstillError as standstill:  # each replay would take as long again
                         standstill.add_note(f"To repeat it: first_seed={seed}, seeds=1")
                         raise
+                    if isinstance(error, NotReachedError):
+                        raise error
                     if error is not None:
                         raise _shortest_error(play, drawn, error, seed)
 
@@ -127,6 +142,21 @@ def rolling(  # noqa: PLR0913 - all are keywords
         return test
 
     return decorate
+
+
+def _settings(changes: tuple[str, ...], versions: tuple[str, str] | None, scheme: str) -> _Settings:
+    listed = ("0", *changes)
+    if versions is None:
+        versions = (listed[-2], listed[-1]) if changes else ("1.0", "2.0")
+    parse = (Scheme("list", changes, are_changes=True) if changes else Scheme(scheme)).parse
+    if parse(versions[0]) >= parse(versions[1]):
+        raise ConfigError(
+            f"rolling got versions={versions!r}",
+            hint='give the old and the new one, as in ("2.0", "2.1")',
+        )
+    if changes:
+        return {name: {"changes": changes[: listed.index(name)]} for name in versions}
+    return {str(parse(version)): {"version_scheme": scheme} for version in versions}
 
 
 def _draw(rng: Random, nodes: int, moves: int, downgrades: bool) -> list[_Move]:
@@ -139,21 +169,19 @@ def _draw(rng: Random, nodes: int, moves: int, downgrades: bool) -> list[_Move]:
 def _run(
     operation: Operation,
     releases: tuple[SharedRelease, SharedRelease],
-    changes: tuple[str, ...],
+    settings: _Settings,
     nodes: int,
     make_cluster: Callable[[dict[str, Any]], Cluster | InstalledCluster],
     moves: Sequence[_Move],
 ) -> Exception | None:
     """Run one test upgrade with the given events; return its error, or None if it passes.
 
-    `releases` are the old and the new release, and `changes` the named changes that are used in
-    place of version numbers, if any. `make_cluster` gets the dictionary that the test and all nodes
-    share. `operation` is the test function, and `moves` are the events.
+    `make_cluster` gets the dictionary that the test and all nodes share.
     """
 
     async def play() -> Exception | None:
         shared: dict[str, Any] = {}
-        upgrade = _Upgrade(make_cluster(shared), operation, releases, changes, shared)
+        upgrade = _Upgrade(make_cluster(shared), operation, releases, settings, shared)
         try:
             await upgrade.play(nodes, moves)
         except Exception as error:  # noqa: BLE001 - it is the application's
@@ -172,21 +200,15 @@ class _Upgrade:
         cluster: Cluster | InstalledCluster,
         operation: Operation,
         releases: tuple[SharedRelease, SharedRelease],
-        changes: tuple[str, ...],
+        settings: _Settings,
         shared: dict[str, Any],
     ) -> None:
         self.cluster: Any = cluster
         self._operation = operation
         self._shared = shared
-        old, new = (
-            release
-            if isinstance(release, Installed)
-            else lambda node, release=release: release(node, shared)
-            for release in releases
-        )
-        self._old, self._new = ("0", *changes)[-2:] if changes else ("1.0", "2.0")
-        self._releases = {self._old: old, self._new: new}
-        self._changes = {self._old: changes[:-1], self._new: changes} if changes else {}
+        self._old, self._new = self._settings = settings
+        self._reach = Reach(self._new)
+        self._releases = dict(zip(settings, releases, strict=True))
         self._installed: dict[str, str] = {}
 
     async def play(self, nodes: int, moves: Sequence[_Move]) -> None:
@@ -200,6 +222,7 @@ class _Upgrade:
         await self._complete()
         for number, name in enumerate(names):
             await self._operate(name, number)
+        self._reach.check()
 
     async def _complete(self) -> None:
         """Install the new release on every test node, and wait until the upgrade is complete."""
@@ -256,8 +279,13 @@ class _Upgrade:
 
     async def _start(self, name: str, version: str) -> None:
         self._installed[name] = version
-        more = {"changes": self._changes[version]} if self._changes else {}
-        await self.cluster.start(name, version, self._releases[version], **more)
+        release, settings = self._releases[version], self._settings[version]
+        if isinstance(release, Installed):
+            await self.cluster.start(name, version, release, newest=self._new, **settings)
+        else:
+            await self.cluster.start(
+                name, version, of_rolling(release, self._shared, self._reach), **settings
+            )
 
     def _acts_at(self, version: str) -> bool:
         return str(self.cluster.store.state.record.acting) == version

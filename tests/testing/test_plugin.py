@@ -77,3 +77,9 @@ def test_pytest_6(project, alone, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", install(tmp_path / "old", "pytest==6.2.5"))
     result = project.runpytest_subprocess("--gate-coverage", "program.py")
     result.stdout.fnmatch_lines(["*pytest-6.2.5*", "1 of 2 gates", "*1 passed*"])
+
+
+def test_coverage_without_any_gate_is_no_silent_success(project):
+    project.makepyfile(empty="", test_nothing="def test_it(): pass")
+    result = project.runpytest_subprocess("--gate-coverage", "empty.py", "test_nothing.py")
+    result.stdout.fnmatch_lines(["warning: no gate was found*"])
