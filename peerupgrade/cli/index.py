@@ -19,7 +19,7 @@ _GROUPS: Mapping[str, tuple[str, ...]] = {
         *("hold_and_freeze", "exclude_and_slot", "shared_data"),
     ),
     "look_up": ("guide", "man", "templates"),
-    "test": ("gates", "load_test", "sim"),
+    "test": ("upgrade_test", "gates", "load_test", "sim"),
 }
 
 

@@ -52,7 +52,7 @@ def read_toml(
         ConfigError: The file cannot be read, is not TOML, or has an unknown or a misplaced key.
     """
     text = read_file(path)
-    contents = _parse(path, text)
+    contents = parse_toml(path, text)
     for key, value in contents.items():
         if key not in known:
             close = get_close_matches(key, known, n=1)
@@ -78,7 +78,8 @@ def read_toml(
     return contents
 
 
-def _parse(path: Path, text: str) -> dict[str, Any]:
+def parse_toml(path: Path, text: str) -> dict[str, Any]:
+    """Parse the text of a file with any keys, or raise `ConfigError`."""
     try:
         if not _DEEP_KEY.search(text) and _is_shallow(contents := tomllib.loads(text)):
             return contents

@@ -48,6 +48,8 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
     keeps: Sequence[int] = (),
     stop_signal: signal.Signals = signal.SIGTERM,
     sockets: ListeningSockets | None = None,
+    directory: Path | None = None,
+    inherited: Mapping[str, str] = os.environ,
 ) -> Process:
     """Start a program in its own session, without standard input.
 
@@ -61,6 +63,8 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
         keeps: Further file descriptors that the program inherits.
         stop_signal: The signal that the kernel sends to the program when this process ends.
         sockets: Listening sockets, which are passed as in systemd's socket activation.
+        directory: Where it runs; by default in the directory of the settings.
+        inherited: The environment to which `variables` are added.
 
     Raises:
         ProgramError: The program cannot be started.
@@ -91,9 +95,9 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
             start_new_session=True,
             preexec_fn=before,
             pass_fds=keeps,
-            cwd=working_directory(),
+            cwd=directory or working_directory(),
             env={
-                **os.environ,
+                **inherited,
                 **_NODE,
                 **trace_variables(),
                 **(variables or {}),

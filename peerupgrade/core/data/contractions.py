@@ -25,6 +25,8 @@ from peerupgrade.core.model.service import is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot
 from peerupgrade.core.model.versions import Version
 
+HAS_DELAY = "it has a delay"  # `test-upgrade` looks for this reason, and does not wait for its end
+
 
 class Wait(Struct, frozen=True):
     """Why a contraction does not run yet.

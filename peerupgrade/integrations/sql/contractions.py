@@ -18,7 +18,7 @@ from contextlib import nullcontext
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from peerupgrade.core.data.contractions import Clearance, Wait
+from peerupgrade.core.data.contractions import HAS_DELAY, Clearance, Wait
 from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.columns.change import changes_of
@@ -129,9 +129,7 @@ class Contractions:
         if present := sorted(models.keys() & clearance.members):
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
         cleared_ms = int(known.get(Note.CLEARED, revision.id) or clearance.now_ms)
-        waits = (
-            [Wait("it has a delay", cleared_ms + revision.delay_ms)] if revision.delay_ms else []
-        )
+        waits = [Wait(HAS_DELAY, cleared_ms + revision.delay_ms)] if revision.delay_ms else []
         if unmapped_ms is not None:
             until_ms = int(unmapped_ms) + clearance.bake_ms
             waits.append(Wait("a release that maps the old column may still return", until_ms))

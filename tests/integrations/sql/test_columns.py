@@ -12,6 +12,7 @@ from peerupgrade import Node, Settings
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.sql.columns import work
+from tests.support.guide import programs
 from tests.support.waiting import wait_until
 
 both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
@@ -214,3 +215,17 @@ def test_requests_do_not_queue_behind_an_expansion_that_waits(project):
         project.sql("SET lock_timeout = '30s'; UPDATE account SET euros = 8")
     upgrading.join()
     assert project.sql("SELECT cents FROM account") == [(800,)]
+
+
+def test_the_recipe_of_the_guide(project, monkeypatch):
+    project.begin()
+    project.path("cents").write_text(programs()["euros_to_cents"])
+    project.upgrade()
+    (project.directory / "migrations").symlink_to(".")
+    monkeypatch.chdir(project.directory)
+    monkeypatch.setenv("DATABASE_URL", project.url)
+    monkeypatch.setenv("PEERUPGRADE_STANDALONE", "true")
+    exec(programs()["schema_upgrades"], module := {})
+    module["node"].start_in_thread()
+    module["node"].stop_thread()
+    assert project.sql("SELECT * FROM account") == [(1, None, 700)]

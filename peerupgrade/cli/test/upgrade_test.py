@@ -1,0 +1,148 @@
+"""The test of an upgrade between two real releases: `test-upgrade`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+from cyclopts import Parameter
+from cyclopts.validators import Number
+
+from peerupgrade.cli.declare import command
+from peerupgrade.cli.terminal.interruption import run_until_signal
+from peerupgrade.cli.terminal.show import print_item, print_message, print_table, print_value
+from peerupgrade.cli.terminal.values import plain
+from peerupgrade.errors import ExitCode
+from peerupgrade.reading.sources import pairs
+
+if TYPE_CHECKING:
+    from peerupgrade.upgradetest.result import UpgradeTestResult
+
+_EXIT_CODES = {"passed": ExitCode.OK, "upgrade_fails": ExitCode.NOT_SETTLED}
+
+
+def _option(text: str, default: str = "", **more: Any) -> Parameter:
+    return Parameter(help=text, show_default=default or False, negative="", **more)
+
+
+@command("test-upgrade", prints="upgradetest.result:UpgradeTestResult")
+def upgrade_test(  # noqa: PLR0913
+    *,
+    old: Annotated[
+        str | None, _option("Old release: a git revision or a directory.", name="--from")
+    ] = None,
+    to: Annotated[str | None, _option("New release.", "the working tree")] = None,
+    run: Annotated[str | None, _option("Command that serves HTTP on {port}.")] = None,
+    check: Annotated[
+        str | None,
+        _option("Command that sends requests to {url}, and exits with 0 if all is well."),
+    ] = None,
+    install: Annotated[
+        str | None, _option("Command that installs a release in its directory.")
+    ] = None,
+    prepare: Annotated[
+        str | None, _option("Command that migrates the database for a release.")
+    ] = None,
+    reset: Annotated[str | None, _option("Command that empties the database.")] = None,
+    worker: Annotated[
+        tuple[str, ...], _option("Command that runs a worker. Can be repeated.", json_list=False)
+    ] = (),
+    ready: Annotated[
+        str | None, _option("Path that answers once a server is ready.", "its port is open")
+    ] = None,
+    env: Annotated[
+        tuple[str, ...], _option("Variable for all commands, as KEY=VALUE. Can be repeated.")
+    ] = (),
+    timeout_s: Annotated[
+        float | None,
+        _option("Seconds that each command may take.", "600", validator=Number(gt=0, lte=1e6)),
+    ] = None,
+    output: Annotated[
+        Literal["table", "json"], Parameter(name=("--output", "-o"), help="Output format.")
+    ] = "table",
+) -> int:
+    """Run your own check against two releases, at each stage of a rolling deploy.
+
+    The application can be in any language, and needs no node. Give it a disposable database. It
+    gets a new Redis as {store} and REDIS_URL, and a shared directory as {data}. The options can
+    also stand in pyproject.toml. Exit code: 0; 5 if the upgrade fails; 1 if a release fails alone,
+    or nothing was tested.
+
+    Examples:
+        peerupgrade test-upgrade --from main
+        peerupgrade test-upgrade --from v1 --run ./serve --check './try {url}'
+    """
+    from peerupgrade.upgradetest.plan import read_plan
+    from peerupgrade.upgradetest.stages import run_upgrade_test
+
+    options = {
+        "from": old,
+        "to": to,
+        "run": run,
+        "check": check,
+        "install": install,
+        "prepare": prepare,
+        "reset": reset,
+        "worker": worker or None,
+        "ready": ready,
+        "env": pairs(env, "--env"),
+        "timeout_s": timeout_s,
+    }
+    plan = read_plan(Path("pyproject.toml"), options)
+    with _progress() as progress:
+        result = run_until_signal(run_upgrade_test(plan, progress))
+    if output == "json":
+        print_value(result)
+    else:
+        _print_result(result)
+    return _EXIT_CODES.get(result.verdict, ExitCode.FAILURE)
+
+
+@contextmanager
+def _progress() -> Iterator[Callable[[str], None]]:
+    from rich.console import Console
+
+    console = Console(stderr=True)
+    if console.is_terminal:
+        with console.status("starting a store") as status:
+            yield status.update
+    else:
+        yield print_message
+
+
+def _print_result(result: UpgradeTestResult) -> None:
+    rows = (
+        (
+            f"{one.number} {one.name}",
+            one.result,
+            one.requests or None,
+            f"{one.took_s} s" if one.requests else None,
+        )
+        for one in result.stages
+    )
+    print_table(("STAGE", "RESULT", "REQUESTS", "TIME"), rows)
+    print()
+    failure = result.failure
+    reason = [f"{failure.reason[0].upper()}{plain(failure.reason[1:])}."] if failure else []
+    print_item(result.summary, reason)
+    if failure is not None:
+        if failure.requests:
+            print()
+            seen = (
+                (one.release, one.status or None, f"{one.method} {one.path}")
+                for one in failure.requests
+            )
+            print_table(("RELEASE", "STATUS", "REQUEST"), seen)
+        for name, text in failure.output.items():
+            _print_unwrapped(f"Output of {name}:\n{text}")
+        print()
+        print_item("What to do", [result.remedy])
+    for note in result.notes:
+        _print_unwrapped(note)
+
+
+def _print_unwrapped(text: str) -> None:
+    print()
+    print(*(line and plain(line.expandtabs(4)) for line in text.splitlines()), sep="\n    ")

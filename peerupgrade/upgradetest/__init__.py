@@ -1,0 +1,13 @@
+"""`peerupgrade test-upgrade`: runs an application's own check through the stages of a deploy.
+
+plan         the commands, from the command line and from pyproject.toml
+releases     copies of the two releases
+environment  the variables and placeholders that the commands get
+processes    one command with everything that it has started
+proxy        the one address in front of both releases
+clusters     holds and releases the acting version, if the application has a node
+site         all of these together
+rounds       one run of the check, and whether it has passed
+stages       the order of the rounds, and the verdict
+result       what is reported
+"""

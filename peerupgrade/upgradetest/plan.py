@@ -1,0 +1,65 @@
+"""What an upgrade test runs. The command line overrides `[tool.peerupgrade.test-upgrade]`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+
+from peerupgrade.errors import ConfigError
+from peerupgrade.reading.texts import read_file
+from peerupgrade.reading.toml_file import parse_toml
+
+_TABLE = "tool.peerupgrade.test-upgrade"
+_EXAMPLES = {
+    "from": "main",
+    "run": "'uvicorn app:app --port {port}'",
+    "check": "'pytest tests/e2e --base-url {url}'",
+}
+
+
+class Plan(
+    msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"old": "from", "new": "to"}
+):
+    """The options of `test-upgrade`, which describes them."""
+
+    old: str = ""
+    new: str = ""
+    run: str = ""
+    check: str = ""
+    install: str = ""
+    prepare: str = ""
+    reset: str = ""
+    worker: str | tuple[str, ...] = ()
+    ready: str = ""
+    env: dict[str, str] = {}
+    timeout_s: Annotated[float, msgspec.Meta(gt=0)] = 600.0
+
+    @property
+    def workers(self) -> tuple[str, ...]:
+        """The commands of the workers."""
+        return tuple(filter(None, (self.worker,) if isinstance(self.worker, str) else self.worker))
+
+
+def read_plan(file: Path, options: Mapping[str, Any]) -> Plan:
+    """Combine a `pyproject.toml`, if it exists, with the options that are not None.
+
+    Raises:
+        ConfigError: The file has a mistake, or a required command is missing.
+    """
+    table: Any = parse_toml(file, read_file(file)) if file.exists() else {}
+    for name in _TABLE.split("."):
+        table = table.get(name, {}) if isinstance(table, dict) else table
+    try:
+        saved = msgspec.convert(table, Plan)
+    except msgspec.ValidationError as error:
+        keys = ", ".join(field.encode_name for field in msgspec.structs.fields(Plan))
+        raise ConfigError(f"{file}, [{_TABLE}]: {error}", hint=f"its keys are {keys}") from None
+    given = table | {name: value for name, value in options.items() if value is not None}
+    for name, example in _EXAMPLES.items():
+        if not given.get(name, "").strip():
+            hint = f"give it, as in --{name} {example}, or write it under [{_TABLE}] in {file}"
+            raise ConfigError(f"--{name} is missing", hint=hint)
+    return msgspec.convert(given | {"env": saved.env | given.get("env", {})}, Plan)

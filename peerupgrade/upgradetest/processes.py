@@ -1,0 +1,113 @@
+"""A command of an upgrade test, with everything that it starts and prints."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+
+from peerupgrade.agent.commands.descendants import Descendants
+from peerupgrade.agent.commands.launch import start_program
+from peerupgrade.wording.secrecy import masked
+
+_TRACEBACK = "Traceback (most recent call last)"
+_BYTES_MAX, _LINES_MAX, _LINE_CHARS_MAX = 500_000, 30, 300
+_GRACE_S = 2.0
+_REST_S, _BUSY_S_MAX = 0.25, 10.0
+_COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
+_LIBRARY_FRAME = re.compile(r'(?m)^  File "[^"]*(?:/lib/python|<frozen)[^\n]*\n(?:    .*\n)*')
+
+
+class Process:
+    """One run of a shell command.
+
+    Attributes:
+        name: How reports call it, such as "the old server".
+        address: Where a server listens, as `host:port`.
+    """
+
+    _process: asyncio.subprocess.Process
+
+    def __init__(self, name: str, log: Path, release: str = "") -> None:
+        self.name, self.release, self.address, self._log = name, release, "", log
+        self._descendants = Descendants(f"test-{secrets.token_hex(8)}")
+        self._is_started = self.is_stopped = False
+
+    async def start(self, command: str, directory: Path, variables: Mapping[str, str]) -> None:
+        """Start the command."""
+        with self._log.open("ab") as log:
+            self._process = await start_program(
+                self.name,
+                ("/bin/sh", "-c", command),
+                self._descendants,
+                stdout=log,
+                stderr=log,
+                directory=directory,
+                inherited=variables,
+            )
+        self._is_started = True
+
+    @property
+    def status(self) -> int | None:
+        """The exit status; None while the command runs."""
+        return self._process.returncode
+
+    @property
+    def ending(self) -> str:
+        """A clause that says how the command has ended."""
+        status = self.status or 0
+        how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
+        return f"{self.name} {how}"
+
+    @property
+    def printed(self) -> int:
+        """The number of bytes that it has printed."""
+        return self._log.stat().st_size
+
+    def _text(self, start: int) -> str:
+        with self._log.open("rb") as log:
+            log.seek(max(start, self.printed - _BYTES_MAX))
+            return _COLOUR.sub("", log.read().decode(errors="replace"))
+
+    def has_traceback(self, start: int) -> bool:
+        """Return True if it has printed a traceback after the first `start` bytes."""
+        return _TRACEBACK in self._text(start)
+
+    def output(self, start: int = 0) -> str:
+        """Return the first traceback after `start`, without the frames of libraries; or the end."""
+        text = self._text(start).replace(f"{self._log.parent}/", "")
+        lines = _LIBRARY_FRAME.sub("", text).strip("\n").splitlines()
+        first = next((at for at, line in enumerate(lines) if _TRACEBACK in line), -_LINES_MAX)
+        return "\n".join(masked(line)[:_LINE_CHARS_MAX] for line in lines[first:][:_LINES_MAX])
+
+    async def rest(self) -> None:
+        """Wait until it hardly uses the processor, the only sign that any worker is done."""
+        until_s, used_s = time.monotonic() + _BUSY_S_MAX, -1.0
+        while time.monotonic() < until_s and self.status is None:
+            before_s, used_s, is_running = used_s, 0.0, False
+            for process in await self._descendants.alive():
+                with suppress(psutil.Error):
+                    used_s += sum(process.cpu_times()[:4])
+                    is_running |= process.status() in (
+                        psutil.STATUS_RUNNING,
+                        psutil.STATUS_DISK_SLEEP,
+                    )
+            if not is_running and used_s - before_s < _REST_S / 5:
+                return
+            await asyncio.sleep(_REST_S)
+
+    async def stop(self) -> None:
+        """End the command and all its descendants."""
+        if not self.is_stopped:
+            await self._descendants.end(grace_s=_GRACE_S)
+            if self._is_started:
+                with suppress(ProcessLookupError):  # it may have cleared its environment
+                    self._process.kill()
+                await self._process.wait()
+            self.is_stopped = True

@@ -1,0 +1,100 @@
+"""The plan, the environment and the proxy of an upgrade test."""
+
+import gzip
+import re
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+
+import aiohttp
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+from yarl import URL
+
+from peerupgrade import guide
+from peerupgrade.errors import ConfigError
+from peerupgrade.upgradetest.environment import filled, inherited
+from peerupgrade.upgradetest.plan import read_plan
+from peerupgrade.upgradetest.proxy import serving_proxy
+from tests.support.programs import program
+
+
+def test_options_override_the_file_and_a_misspelt_key_is_named(tmp_path):
+    file = tmp_path / "pyproject.toml"
+    text = "[project]\n[tool.peerupgrade.test-upgrade]\nrun = 'a'\ncheck = 'b'\nenv = {A = '1'}\n"
+    file.write_text(text, "utf-8-sig")
+    plan = read_plan(file, {"from": "main", "run": "c", "check": None, "env": {"B": "2"}})
+    assert (plan.old, plan.run, plan.check, plan.env) == ("main", "c", "b", {"A": "1", "B": "2"})
+    with pytest.raises(ConfigError, match="--from is missing"):
+        read_plan(file, {})
+    file.write_text(text + "prepar = 'x'")
+    with pytest.raises(ConfigError, match=r"unknown field `prepar`.*prepare"):
+        read_plan(file, {})
+
+
+def test_the_settings_and_the_workflow_of_the_guide_are_valid(tmp_path):
+    page = Path(guide.__file__).with_name("testing.md").read_text()
+    for kind, text in re.findall(r"```(toml|yaml)\n(.*?)```", page, re.DOTALL):
+        (tmp_path / kind).write_text(text)
+    assert read_plan(tmp_path / "toml", {"from": "main"}).workers == ("celery -A tasks worker",)
+    subprocess.run([program("actionlint"), tmp_path / "yaml"], check=True)
+
+
+def test_no_store_of_the_caller_gets_through(monkeypatch):
+    for name in ("PEERUPGRADE_STORE_FILE", "PEERUPGRADE_LOCK_SERVERS", "REDIS_HOST", "REDIS_URL"):
+        monkeypatch.setenv(name, "production.invalid")
+    monkeypatch.setenv("BROKER", "rediss://production.invalid/3?ssl=1")
+    variables = inherited("redis://default:pw@127.0.0.1:7000/0")
+    assert "production.invalid" not in str(variables)
+    assert variables["BROKER"] == "redis://default:pw@127.0.0.1:7000/3"
+
+
+def test_only_placeholders_are_replaced():
+    assert (
+        filled("awk '{print}' ${data} {data}/x", {"data": "a b"}) == "awk '{print}' ${data} 'a b'/x"
+    )
+
+
+async def echo(request):
+    if request.path == "/drop":
+        request.transport.close()
+    if request.path == "/socket":
+        socket = web.WebSocketResponse()
+        await socket.prepare(request)
+        await socket.send_str((await socket.receive_str()).upper())
+        return socket
+    body = await request.content.read()
+    text = f"{request.host} {request.raw_path} {len(body)} {len(request.cookies)}"
+    headers = [("Set-Cookie", "a=1"), ("Set-Cookie", "b=2"), ("Content-Encoding", "gzip")]
+    return web.Response(status=302, body=gzip.compress(text.encode()), headers=headers)
+
+
+@pytest.mark.asyncio
+async def test_the_proxy_alternates_and_changes_nothing():
+    async with (
+        RawTestServer(echo) as far,
+        serving_proxy() as proxy,
+        aiohttp.ClientSession() as client,
+    ):
+        old, new = (
+            SimpleNamespace(address=f"127.0.0.1:{far.port}", printed=0, name=name) for name in "on"
+        )
+        seen = proxy.route([old, new])
+        for number in (1, 22):
+            url = URL(f"{proxy.url}/a%2Fb/{number}?q=%20", encoded=True)
+            async with client.post(url, data=b"x" * 900_000, expect100=True) as answer:
+                assert await answer.text() == f"{url.authority} {url.raw_path_qs} 900000 0"
+                assert answer.headers.getall("Set-Cookie") == ["a=1", "b=2"]
+        async with client.ws_connect(f"{proxy.url}/socket") as socket:
+            await socket.send_str("tea")
+            assert await socket.receive_str() == "TEA"
+        async with client.get(f"{proxy.url}/drop") as answer:
+            assert answer.status == 502
+    assert [(one.server, one.status) for one in seen] == [
+        (old, 302),
+        (new, 302),
+        (old, 101),
+        (new, 502),
+    ]
+    assert seen[0].kind == seen[1].kind
