@@ -1,28 +1,21 @@
 """The Django project in `tests/examples/club`, and its way through three changes under load."""
 
 import asyncio
-import os
 import shutil
-import signal
-import subprocess
-import sys
-from collections import Counter
-from contextlib import suppress
-from itertools import count
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import aiohttp
 import psycopg
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from tests.support.deploys import edit, python, under_load, why_says
 from tests.support.guide import programs
 from tests.support.postgres import IS_INSTALLED, postgres
-from tests.support.waiting import WAIT_S, eventually, until, until_in_thread
+from tests.support.waiting import WAIT_S, until_in_thread
 
 EXAMPLE = Path(__file__).parents[1] / "examples/club"
+MIGRATE, SERVE = "manage.py migrate --pre-deploy", "-m gunicorn wsgi --bind 127.0.0.1:{port} -w 2"
 BAKE_S = 15  # every other setting has its default
 
 
@@ -40,20 +33,6 @@ def postgresql(monkeypatch):
 @pytest.fixture
 def sqlite(monkeypatch):
     monkeypatch.delenv("PGDATABASE", raising=False)
-
-
-def python(directory, *words, succeeds=True, **variables):
-    ran = subprocess.run(
-        [sys.executable, *words],
-        cwd=directory,
-        env=os.environ | variables,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert (ran.returncode == 0) == succeeds, ran.stdout + ran.stderr
-    return ran.stdout + ran.stderr
 
 
 def test_the_example_follows_the_guide_and_passes_its_tests(tmp_path, sqlite):
@@ -74,11 +53,6 @@ def test_the_cases(database, tmp_path, request):
 
 
 # --- three changes under load ---------------------------------------------------------------------
-
-
-def edit(file, old, new=""):
-    assert old in file.read_text()
-    file.write_text(file.read_text().replace(old, new))
 
 
 def pull_request(base, directory, old, new="", *, change=""):
@@ -108,87 +82,6 @@ def columns(database="postgres"):
     query = "SELECT column_name, column_default FROM information_schema.columns"
     with psycopg.connect(dbname=database) as connection:
         return dict(connection.execute(f"{query} WHERE table_name = 'club_player'"))
-
-
-class Platform:
-    """Runs two servers behind a balancer, and clients that check every answer without a retry."""
-
-    def __init__(self, session):
-        self.session, self.processes, self.servers = session, [], {}
-        self.open, self.good, self.bad = Counter(), 0, []
-
-    def spawn(self, home, *words):
-        options = {"cwd": home, "stdout": subprocess.DEVNULL, "process_group": 0}
-        self.processes.append(subprocess.Popen([sys.executable, *words], **options))
-        return self.processes[-1]
-
-    async def stop(self, process):
-        assert process.poll() is None
-        process.terminate()
-        assert await asyncio.to_thread(process.wait, WAIT_S) == 0
-
-    def close(self):
-        for process in self.processes:
-            if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-
-    async def deploy(self, home):
-        await asyncio.to_thread(python, home, "manage.py", "migrate", "--pre-deploy")
-        for _ in range(2):
-            await self._add_server(home)
-            if len(self.servers) > 2:
-                await self._remove_server(next(iter(self.servers)))
-
-    async def _add_server(self, home):
-        port = free_port()
-        server = self.spawn(home, "-m", "gunicorn", "wsgi", f"--bind=127.0.0.1:{port}", "-w2")
-
-        async def is_ready():
-            assert server.poll() is None
-            with suppress(aiohttp.ClientConnectorError):
-                return await self._score(port, "probe", 0)
-
-        await eventually(is_ready)
-        self.servers[port] = server
-        await self.serves_more()
-
-    async def _remove_server(self, port):
-        server = self.servers.pop(port)
-        await until(lambda: not self.open[port])
-        await self.stop(server)
-
-    async def serves_more(self):
-        goal = self.good + 20
-        await until(lambda: self.bad or self.good >= goal)
-        assert self.bad == []
-
-    async def _score(self, port, name, points):
-        async with self.session.post(f"http://127.0.0.1:{port}/score/{name}/{points}") as response:
-            return await response.json() if response.ok else response.status
-
-    async def client(self, prefix):
-        expected = Counter()
-        await until(lambda: self.servers)
-        for number in count():
-            name, port = f"{prefix}{number // 5}", list(self.servers)[number % len(self.servers)]
-            expected[name] += number
-            self.open[port] += 1
-            (answer,) = await asyncio.gather(
-                self._score(port, name, number), return_exceptions=True
-            )
-            self.open[port] -= 1
-            if answer == {"name": name, "points": expected[name]}:
-                self.good += 1
-            else:
-                self.bad.append(answer)
-            await asyncio.sleep(0.05)
-
-
-async def why_says(text):
-    command = [sys.executable, "-m", "peerupgrade", "why", "--cluster", "shop", "--json"]
-    options = {"capture_output": True, "text": True}
-    await until_in_thread(lambda: text in subprocess.run(command, check=False, **options).stdout)
 
 
 async def three_changes(platform, before, adoption, no_pager, ranks):
@@ -230,19 +123,10 @@ async def test_three_changes_in_a_row_under_load(tmp_path, postgresql, monkeypat
     rank = "rank = models.IntegerField(default=1)\n    points ="
     ranks = pull_request(no_pager, tmp_path / "3", "points =", rank)
 
-    async with EmbeddedServer(tmp_path / "store") as store, aiohttp.ClientSession() as session:
+    async with EmbeddedServer(tmp_path / "store") as store, under_load(MIGRATE, SERVE) as platform:
         monkeypatch.setenv("PEERUPGRADE_STORE", store.url)
         monkeypatch.setenv("PEERUPGRADE_BAKE_S", str(BAKE_S))
-        platform = Platform(session)
-        clients = [asyncio.create_task(platform.client(name)) for name in ("ann", "bob")]
-        try:
-            await three_changes(platform, before, adoption, no_pager, ranks)
-        finally:
-            for client in clients:
-                client.cancel()
-            await asyncio.wait(clients)
-            platform.close()
-    print(f"{len(platform.bad)} bad requests of {platform.good + len(platform.bad)}")
+        await three_changes(platform, before, adoption, no_pager, ranks)
 
     with psycopg.connect(autocommit=True) as connection:
         connection.execute("CREATE DATABASE laptop")

@@ -5,6 +5,7 @@ ALLOWED_HOSTS = ["127.0.0.1"]
 ROOT_URLCONF = "club.views"
 INSTALLED_APPS = ["club", "syzygy"]
 MIDDLEWARE = ["cluster.middleware"]
+USE_TZ = True
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "club.sqlite3"}}

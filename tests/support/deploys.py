@@ -1,0 +1,136 @@
+"""Rolling deploys of a web application under load. Each release is a directory.
+
+The application answers `POST /score/NAME/POINTS` with the name and the sum of its points so far.
+"""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+from itertools import count
+
+import aiohttp
+
+from peerupgrade.adapters.embedded.address import free_port
+from tests.support.waiting import WAIT_S, eventually, until, until_in_thread
+
+
+def python(directory, *words, succeeds=True, **variables):
+    ran = subprocess.run(
+        [sys.executable, *words],
+        cwd=directory,
+        env=os.environ | variables,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ran.returncode == 0) == succeeds, ran.stdout + ran.stderr
+    return ran.stdout + ran.stderr
+
+
+def edit(file, old, new=""):
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+class Platform:
+    """Runs two servers behind a balancer, and clients that check every answer without a retry."""
+
+    def __init__(self, session, migrate, serve):
+        self._migrate, self._serve = migrate, serve
+        self.session, self.processes, self.servers = session, [], {}
+        self.open, self.good, self.bad = Counter(), 0, []
+
+    def spawn(self, home, *words):
+        options = {"cwd": home, "stdout": subprocess.DEVNULL, "process_group": 0}
+        self.processes.append(subprocess.Popen([sys.executable, *words], **options))
+        return self.processes[-1]
+
+    async def stop(self, process):
+        assert process.poll() is None
+        process.terminate()
+        assert await asyncio.to_thread(process.wait, WAIT_S) == 0
+
+    def close(self):
+        for process in self.processes:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    async def deploy(self, home):
+        await asyncio.to_thread(python, home, *self._migrate.split())
+        for _ in range(2):
+            await self._add_server(home)
+            if len(self.servers) > 2:
+                await self._remove_server(next(iter(self.servers)))
+
+    async def _add_server(self, home):
+        port = free_port()
+        server = self.spawn(home, *self._serve.format(port=port).split())
+
+        async def is_ready():
+            assert server.poll() is None
+            with suppress(aiohttp.ClientConnectorError):
+                return await self._score(port, "probe", 0)
+
+        await eventually(is_ready)
+        self.servers[port] = server
+        await self.serves_more()
+
+    async def _remove_server(self, port):
+        server = self.servers.pop(port)
+        await until(lambda: not self.open[port])
+        await self.stop(server)
+
+    async def serves_more(self):
+        goal = self.good + 20
+        await until(lambda: self.bad or self.good >= goal)
+        assert self.bad == []
+
+    async def _score(self, port, name, points):
+        async with self.session.post(f"http://127.0.0.1:{port}/score/{name}/{points}") as response:
+            return await response.json() if response.ok else response.status
+
+    async def client(self, prefix):
+        expected = Counter()
+        await until(lambda: self.servers)
+        for number in count():
+            name, port = f"{prefix}{number // 5}", list(self.servers)[number % len(self.servers)]
+            expected[name] += number
+            self.open[port] += 1
+            (answer,) = await asyncio.gather(
+                self._score(port, name, number), return_exceptions=True
+            )
+            self.open[port] -= 1
+            if answer == {"name": name, "points": expected[name]}:
+                self.good += 1
+            else:
+                self.bad.append(answer)
+            await asyncio.sleep(0.05)
+
+
+async def why_says(text):
+    command = [sys.executable, "-m", "peerupgrade", "why", "--cluster", "shop", "--json"]
+    options = {"capture_output": True, "text": True}
+    await until_in_thread(lambda: text in subprocess.run(command, check=False, **options).stdout)
+
+
+@asynccontextmanager
+async def under_load(migrate, serve):
+    """Yield a platform with two clients. The commands are arguments of Python."""
+    async with aiohttp.ClientSession() as session:
+        platform = Platform(session, migrate, serve)
+        clients = [asyncio.create_task(platform.client(name)) for name in ("ann", "bob")]
+        try:
+            yield platform
+        finally:
+            for client in clients:
+                client.cancel()
+            await asyncio.wait(clients)
+            platform.close()
+    print(f"{len(platform.bad)} bad requests of {platform.good + len(platform.bad)}")
+    assert platform.bad == []
