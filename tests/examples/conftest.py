@@ -1,3 +1,3 @@
-"""`tests/integrations` runs the tests in `club` and `frameworks`, in a directory of their own."""
+"""`tests/integrations` runs the tests of these examples, each in a directory of its own."""
 
-collect_ignore = ["club", "frameworks"]
+collect_ignore = ["bank", "club", "frameworks"]

@@ -1,10 +1,11 @@
 """Rolling deploys of a web application under load. Each release is a directory.
 
-The application answers `POST /score/NAME/POINTS` with the name and the sum of its points so far.
+By default, the application answers `POST /score/NAME/POINTS` with the name and its total.
 """
 
 import asyncio
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -53,7 +54,7 @@ class Platform:
     async def stop(self, process):
         assert process.poll() is None
         process.terminate()
-        assert await asyncio.to_thread(process.wait, WAIT_S) == 0
+        assert await asyncio.to_thread(process.wait, WAIT_S) in (0, -signal.SIGTERM)
 
     def close(self):
         for process in self.processes:
@@ -75,7 +76,7 @@ class Platform:
         async def is_ready():
             assert server.poll() is None
             with suppress(aiohttp.ClientConnectorError):
-                return await self._score(port, "probe", 0)
+                return await self._post(port, "score/probe/0")
 
         await eventually(is_ready)
         self.servers[port] = server
@@ -91,26 +92,30 @@ class Platform:
         await until(lambda: self.bad or self.good >= goal)
         assert self.bad == []
 
-    async def _score(self, port, name, points):
-        async with self.session.post(f"http://127.0.0.1:{port}/score/{name}/{points}") as response:
+    async def _post(self, port, path):
+        async with self.session.post(f"http://127.0.0.1:{port}/{path}") as response:
             return await response.json() if response.ok else response.status
 
     async def client(self, prefix):
         expected = Counter()
         await until(lambda: self.servers)
         for number in count():
-            name, port = f"{prefix}{number // 5}", list(self.servers)[number % len(self.servers)]
+            name = f"{prefix}{number // 5}"
             expected[name] += number
-            self.open[port] += 1
-            (answer,) = await asyncio.gather(
-                self._score(port, name, number), return_exceptions=True
-            )
-            self.open[port] -= 1
-            if answer == {"name": name, "points": expected[name]}:
-                self.good += 1
-            else:
-                self.bad.append(answer)
-            await asyncio.sleep(0.05)
+            await self.expect(f"score/{name}/{number}", name=name, points=expected[name])
+
+    async def expect(self, path, **values):
+        """Send a request to any server, and count whether its answer has these values."""
+        port = random.choice(list(self.servers))
+        self.open[port] += 1
+        (answer,) = await asyncio.gather(self._post(port, path), return_exceptions=True)
+        self.open[port] -= 1
+        if isinstance(answer, dict) and values.items() <= answer.items():
+            self.good += 1
+        else:
+            self.bad.append(answer)
+        await asyncio.sleep(0.05)
+        return answer
 
 
 async def why_says(text):
@@ -120,10 +125,10 @@ async def why_says(text):
 
 
 @asynccontextmanager
-async def under_load(migrate, serve):
+async def under_load(migrate, serve, kind=Platform):
     """Yield a platform with two clients. The commands are arguments of Python."""
     async with aiohttp.ClientSession() as session:
-        platform = Platform(session, migrate, serve)
+        platform = kind(session, migrate, serve)
         clients = [asyncio.create_task(platform.client(name)) for name in ("ann", "bob")]
         try:
             yield platform

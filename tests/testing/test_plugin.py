@@ -79,7 +79,7 @@ def test_pytest_6(project, alone, tmp_path, monkeypatch):
     result.stdout.fnmatch_lines(["*pytest-6.2.5*", "1 of 2 gates", "*1 passed*"])
 
 
-def test_coverage_without_any_gate_is_no_silent_success(project):
+def test_coverage_without_any_gate_is_no_silent_success(project, alone):
     project.makepyfile(empty="", test_nothing="def test_it(): pass")
     result = project.runpytest_subprocess("--gate-coverage", "empty.py", "test_nothing.py")
     result.stdout.fnmatch_lines(["warning: no gate was found*"])
