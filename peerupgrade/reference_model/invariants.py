@@ -810,3 +810,13 @@ def step_ran_once(
     if not may_repeat and (work.turn, work.step, work.attempt) in ended:
         return f"S19: {work.step} runs again on {node_id}, in turn {work.turn}"
     return None
+
+
+def loss_is_noticed(node_id: str, unnoticed: int) -> str | None:
+    """Check that an anonymous store knows of its loss once a witness has sent it a request (S47).
+
+    `unnoticed` is the number of writes that it has lost without changing its identity.
+    """
+    if not unnoticed:
+        return None
+    return f"S47: {node_id} has seen one of {unnoticed} lost writes, and the store is still trusted"

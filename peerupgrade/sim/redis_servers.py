@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from copy import copy
 from dataclasses import dataclass, field
 from typing import TypeAlias
@@ -10,8 +11,10 @@ from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Claimed, Done, Failed, Imported, Reply
+from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.reference_model.store import LockState, StoreState, execute, execute_lock
+from peerupgrade.reference_model.store.ledger import Ledger
 
 _Reads: TypeAlias = requests.ReadRecord | requests.ReadSnapshot | requests.Fetch | requests.Scan
 # Requests that are acknowledged only once a replica has them.
@@ -44,6 +47,10 @@ class SimStore:
             `min-replicas-to-write` (R21).
         process, identity: The number and the name of the server process. Both change with a restart
             or a failover, by which nodes notice that writes may be lost.
+        is_anonymous: Whether the identity comes from the `ledger` instead, which `ledger_copy`
+            follows as `copy` follows the `state`.
+        unnoticed: The receipts of the writes that were lost since the identity last changed. Only
+            the checker reads them.
     """
 
     with_replica: bool
@@ -54,8 +61,29 @@ class SimStore:
     full: bool = False
     refuses_writes_from_s: float = float("inf")
     process: int = 1
-    identity: str = "process1"
+    identity: str = field(init=False)
     skew_ms: int = 0
+    is_anonymous: bool = False
+    ledger: Ledger = field(default_factory=Ledger)
+    ledger_copy: Ledger = field(default_factory=Ledger)
+    unnoticed: frozenset[Receipt] = frozenset()
+
+    def __post_init__(self) -> None:
+        self._identify()
+
+    def receipt_for(self, request: requests.Request) -> Receipt | None:
+        """Return the receipt that comes with the reply to a request that was just executed."""
+        has_one = self.is_anonymous and not isinstance(request, requests.DocumentRequest)
+        return self.ledger.latest if has_one else None
+
+    def _check_receipts(
+        self, request: requests.ServerRequest, shown: Sequence[Receipt], now_ms: int
+    ) -> None:
+        self.ledger.check(shown, now_ms)
+        if self.ledger.identity != self.identity:
+            self.identity, self.unnoticed = self.ledger.identity, frozenset()
+        if not isinstance(request, requests.ControlRead):
+            self.ledger.issue(now_ms)
 
     def now_ms(self, now_s: float) -> int:
         """Return what this server's clock shows, in milliseconds, at the simulated time `now_s`."""
@@ -72,7 +100,7 @@ class SimStore:
         return record if record is not None and record.identity == self.identity else None
 
     def execute(
-        self, request: requests.ServerRequest, now_s: float
+        self, request: requests.ServerRequest, now_s: float, shown: Sequence[Receipt] = ()
     ) -> tuple[Reply, list[Broadcast]]:
         """Execute a request on this server, and return the reply and the resulting broadcasts.
 
@@ -81,6 +109,8 @@ class SimStore:
         """
         if not isinstance(request, _Reads) and not self._writable(now_s):
             return Failed("the server refuses writes"), []
+        if self.receipt_for(request) is not None:
+            self._check_receipts(request, shown, self.now_ms(now_s))
         reply, messages = execute(self.state, request, self.now_ms(now_s), self.identity)
         waits = isinstance(
             request, requests.Commit | requests.Claim | requests.Fence | requests.Import | _Promise
@@ -106,13 +136,14 @@ class SimStore:
         """Copy all data to the replica; return False if the replica is unreachable."""
         if self.with_replica and not self.replica_up:
             return False
-        self.copy = self.state.copy()
+        self.copy, self.ledger_copy = self.state.copy(), self.ledger.copy()
         return True
 
     def clone(self) -> SimStore:
         """Return a copy of this simulated server that changes independently."""
         store = copy(self)
         store.state, store.copy = self.state.copy(), self.copy.copy()
+        store.ledger = self.ledger.copy()
         return store
 
     def restart(self) -> None:
@@ -132,6 +163,7 @@ class SimStore:
         """Fail over to the replica, or restart uncleanly, losing the last writes either way."""
         self._new_process()
         self.state = self.copy.copy()
+        self._lose_receipts()
         self.up = True
 
     def abandon(self, now_s: float) -> SimStore:
@@ -142,8 +174,9 @@ class SimStore:
             replica_up=False,
             refuses_writes_from_s=now_s + REPLICA_LAG_S,
             process=self.process,
-            identity=self.identity,
             skew_ms=self.skew_ms,
+            is_anonymous=self.is_anonymous,
+            ledger=self.ledger,
         )
         self.lose()
         return old
@@ -151,11 +184,21 @@ class SimStore:
     def wipe(self) -> None:
         """Empty the server (FLUSHALL); the process stays the same."""
         self.state = StoreState()
-        self.copy = StoreState()
+        self.copy, self.ledger_copy = StoreState(), Ledger()
+        self._lose_receipts()
+
+    def _lose_receipts(self) -> None:
+        old, self.ledger = self.ledger, self.ledger_copy.copy()
+        lost = old.times_ms.items() - self.ledger.times_ms.items()
+        self.unnoticed |= {Receipt(old.renamed_ms, number, at_ms) for number, at_ms in lost}
+        self._identify()
 
     def _new_process(self) -> None:
         self.process += 1
-        self.identity = f"process{self.process}"
+        self._identify()
+
+    def _identify(self) -> None:
+        self.identity = self.ledger.identity if self.is_anonymous else f"process{self.process}"
 
 
 def _not_durable(request: requests.ServerRequest, reply: Done | Claimed | Imported) -> Reply:

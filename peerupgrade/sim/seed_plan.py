@@ -22,6 +22,7 @@ from peerupgrade.sim.faults import (
     FAULTS,
     FIRST_FAULTS,
     GIVEN_UP,
+    HIDDEN_FAILOVER,
     LATER_FAULTS,
     LOST,
     PUT_BACK_IN_BAKE,
@@ -73,6 +74,8 @@ _LIVENESS_FAULTS = re.compile(
 )
 _SLOW_ROLLOUT_S = (7.0, 14.0, 21.0)
 _MIXED = 0.2  # share of worlds in which some nodes do not check in
+
+_ANONYMOUS = (5, 4)  # these seeds have an anonymous store, which also fails over behind a proxy
 
 START, UPGRADE = "node started", "node upgraded"
 
@@ -126,6 +129,7 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
     names, rng = [f"n{index}" for index in range(nodes)], child(seed, "liveness")
     older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _MIXED else ())
     config = replace(config, prepares=prepares, checks_in=checks_in, older=older)
+    config = replace(config, anonymous=checks_in and _is_anonymous(seed))
     if _is_platform(seed):
         config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
     elif _is_about_takeovers(seed):
@@ -140,6 +144,10 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
 
 def _is_platform(seed: int) -> bool:
     return seed % _PLATFORMS[0] == _PLATFORMS[1]
+
+
+def _is_anonymous(seed: int) -> bool:
+    return seed % _ANONYMOUS[0] == _ANONYMOUS[1]
 
 
 def _is_about_takeovers(seed: int) -> bool:
@@ -181,6 +189,9 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
         for number, (kind, at_s, subject) in enumerate(drawn)
     ]
     plan += list(_draw_later_faults(seed, len(plan)))
+    if checks_in and _is_anonymous(seed):
+        times_s = [rng.uniform(1.0, FAULTS_S) for _ in range(rng.randint(1, _TIMES_MAX))]
+        plan += _at_times(HIDDEN_FAILOVER, times_s, len(plan), rng)
     if _is_platform(seed):
         kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
         if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:

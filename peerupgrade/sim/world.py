@@ -6,6 +6,7 @@ such as requests and writes to disk, and feeds the results back to them in virtu
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -20,6 +21,7 @@ from peerupgrade.core.messages.replies import Done, Failed, Reply
 from peerupgrade.core.messages.requests import MoveDocuments, Request
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.errors import RefusedError, UnknownMemberError
@@ -85,7 +87,7 @@ class World(Kernel):
             self._replace_container(machine)
         machine.life += 1
         machine.backlog.clear()
-        machine.placing = None
+        machine.placing, machine.receipts, machine.witnessed = None, {}, ()
         if machine.disk.record is None:
             machine.switched_to = None
         machine.paused_until_s = 0.0
@@ -277,7 +279,13 @@ class World(Kernel):
         took_s = self.rng.uniform(0.0, 0.02) + machine.callback_hangs_s
         self.feed_result_later(machine, took_s, effect, result)
 
-    def execute(self, request: Request, sender: str, store: SimStore | None = None) -> Reply:
+    def execute(
+        self,
+        request: Request,
+        sender: str,
+        store: SimStore | None = None,
+        shown: Sequence[Receipt] = (),
+    ) -> Reply:
         """Execute a request on a simulated store, send its broadcasts, and return the reply.
 
         `sender` is the name under which the request appears in the trace. If `store` is None, the
@@ -288,13 +296,13 @@ class World(Kernel):
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
         assert not isinstance(request, MoveDocuments)  # its parts are requests of their own
         before = store.state.record
-        reply, messages = store.execute(request, self.agenda.now_s)
+        reply, messages = store.execute(request, self.agenda.now_s, shown)
         if self.tracing:
             self.log(f"store: {sender}: {request} => {reply}")
             line = outcome(request, reply)
             self.narrate(f"{sender} {line}" if line else "")
         self.observe(self, StoreServed(store, request, reply, before))
-        self.network.publish(messages, store)
+        self.network.publish(messages, store, store.receipt_for(request))
         return reply
 
     def _answer(self, sender: str, question: Question) -> Reply:

@@ -6,6 +6,7 @@ from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import bake_deadlines_ms
 from peerupgrade.core.raising.probation import probation_ends_at_ms
+from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import (
@@ -26,6 +27,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     """
     record = snapshot.record
     moments = [snapshot.quarantine_until_ms, soaks_until_ms(snapshot)]
+    moments.append(witnesses_heard_at_ms(snapshot))
     moments += exclusion_times_ms(snapshot, since_ms)
     if record is not None and record.hold is not None:
         moments.append(record.hold.until_ms)

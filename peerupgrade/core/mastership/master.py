@@ -76,6 +76,7 @@ from peerupgrade.core.raising.decision_filter import (
     may_allow_decision,
     still_awaited,
 )
+from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.reasons.cluster_reasons import refusal_text
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request, slots_after
@@ -532,7 +533,7 @@ class Master:
         trusted_s = self._unverified_since_s + self.quarantine_s
         if decision is not None and decision.kind is DecisionKind.VERIFIED and now < trusted_s:
             return [self.timers.set(Timer.DECIDE, trusted_s)]
-        if decision is not None and decision.kind in _TIMED and now > self._read_at_s:
+        if decision is not None and _is_timed(decision, snapshot) and now > self._read_at_s:
             return self._read(now)
         if decision is not None:
             return self._call(self._commit(snapshot, decision))
@@ -663,3 +664,8 @@ class Master:
         self._pending = request
         self._calls += 1
         return [CallStore(Requester.MASTER, request, self._calls)]
+
+
+def _is_timed(decision: Decision, snapshot: Snapshot) -> bool:
+    has_waited = decision.kind is DecisionKind.RAISED and witnesses_heard_at_ms(snapshot) > 0
+    return has_waited or decision.kind in _TIMED

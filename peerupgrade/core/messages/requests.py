@@ -672,3 +672,6 @@ OperatorRequest: TypeAlias = (
 DataRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert | Audit | Resolve
 ServerRequest: TypeAlias = ControlRequest | DataRequest  # carried out by one server
 Request: TypeAlias = ServerRequest | MoveDocuments
+# An anonymous store checks no receipts for the first kind, and issues none for the second (R62).
+DocumentRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
+ControlRead: TypeAlias = ReadRecord | ReadSnapshot | ReadMember | FindSeeds

@@ -44,6 +44,7 @@ from peerupgrade.core.model.snapshot import (
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.probation import withdrawal_blockers
+from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
 from peerupgrade.core.reasons import member_reasons as members
@@ -227,6 +228,8 @@ def _raise_blockers(
     yield from raise_holds(record, now_ms)
     if record.downgraded_from is None:  # else the cluster returns to a version that it has run
         yield from bake_blockers(snapshot, now_ms)  # mutant: R50
+    if record.is_raising and now_ms < witnesses_heard_at_ms(snapshot):  # mutant: R63
+        yield cluster.anonymous_store(record, witnesses_heard_at_ms(snapshot) - now_ms)
     target = raise_target(snapshot, record)
     if MembershipState.SERVING not in map(attrgetter("membership"), snapshot.members.values()):
         yield cluster.no_serving_member(record)

@@ -71,6 +71,19 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     return Blocker(bake_time.code, "", since_ms, evidence, action, is_overdue=is_stuck)
 
 
+@reason("Wait.", Trait.IN_PROGRESS)
+def anonymous_store(record: ClusterRecord, left_ms: int) -> Blocker:
+    """The store does not notice its own failovers, so a raise waits for nodes that did (R63)."""
+    return Blocker(
+        anonymous_store.code,
+        "",
+        record.floor_at_ms,
+        f"the store is anonymous, so the raise to {record.floor} waits another"
+        f" {-(-left_ms // 1000)} s for nodes that it may have forgotten",
+        "wait",
+    )
+
+
 @reason("Start a node with the acting version.")
 def no_serving_member(record: ClusterRecord) -> Blocker:
     """No member can serve."""

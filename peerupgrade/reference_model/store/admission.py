@@ -173,7 +173,7 @@ def _admitted_member(
         assert known is not None
         incarnation = known.incarnation
     else:
-        state.incarnations = max(state.incarnations, request.incarnation) + 1
+        state.incarnations = tx.next_number(max(state.incarnations, request.incarnation))
         incarnation = state.incarnations
     keeps_state = (
         again and known is not None and known.membership is member_state is MembershipState.SERVING

@@ -113,7 +113,7 @@ def claim(tx: Transaction, request: Claim) -> Reply:
     if state.master_token != request.token:
         state.master_token = request.token
         known = max(record.epoch, request.epoch_floor)
-        epoch = known + 1
+        epoch = tx.next_number(known)
         if record.identity != tx.identity:
             epoch = tx.skip_forgotten_numbers(known, record) + _drawn_gap(request.token)
         else:

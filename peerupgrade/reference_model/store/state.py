@@ -30,6 +30,7 @@ from peerupgrade.core.model.member import (
     crash_of,
     is_healthy,
 )
+from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import latest_scheme
 from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
@@ -451,6 +452,16 @@ class Transaction:
         """
         age_ms = self.now_ms - record.created_at_ms
         return age_ms if age_ms > known else known + _NUMBER_GAP
+
+    def next_number(self, known: int) -> int:
+        """Return the epoch or the incarnation that follows `known`.
+
+        An anonymous store may have lost later ones without knowing it, so it goes by its clock.
+        """
+        record = self.state.record
+        if record is not None and is_anonymous(self.identity):  # mutant: R30 anonymous
+            return max(known + 1, self.now_ms - record.created_at_ms)
+        return known + 1
 
     def keep_scheme(self, scheme: str) -> None:
         """Replace the cluster's list of versions by a node's list, if the node's is longer (R35).

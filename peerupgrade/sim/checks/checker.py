@@ -117,11 +117,11 @@ class Checker:
                 self._store_served(world, what)
             case observed.WritesLost():
                 self._writes_lost(world)
+            case observed.WitnessServed(machine):
+                require(invariants.loss_is_noticed(machine.name, len(world.store.unnoticed)))
+                self.coverage.note("S47")
             case observed.Reading():
-                require(self.documents.read(what))
-                record = world.store.state.record
-                if record is not None and record.repartition is not None:
-                    self.coverage.note("S28")
+                self._reads(world, what)
                 return
             case observed.PartitionRestarted():
                 self.documents.writes_lost(world.data_stores)
@@ -198,6 +198,12 @@ class Checker:
             machine.name, version, machine.disk, known, store_lost=self.store_lost
         )
         self.operated_since_loss.add(machine.name)
+
+    def _reads(self, world: Kernel, reading: observed.Reading) -> None:
+        require(self.documents.read(reading))
+        record = world.store.state.record
+        if record is not None and record.repartition is not None:
+            self.coverage.note("S28")
 
     def _runs_unconfirmed(self, world: Kernel, machine: Machine) -> None:
         assert machine.node is not None

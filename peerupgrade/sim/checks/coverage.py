@@ -132,6 +132,10 @@ INVARIANTS: Mapping[str, str] = {
         "Nothing has used the new version, and the previous release does not serve after the one"
         " command that its refusal names."
     ),
+    "S47 witnesses reveal lost writes": (
+        "An anonymous store keeps its identity after a request of a node that has seen a lost"
+        " write."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

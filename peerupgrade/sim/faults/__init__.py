@@ -107,6 +107,7 @@ PUT_BACK_IN_BAKE = "put back during the bake time"
 CRASH_LOOP = "container crashes in a loop"
 SLOW_ROLLOUT = "slow rollout started"
 LOST, CUT_OFF = "machine lost for long", "node cut from the store for long"
+HIDDEN_FAILOVER = "store failed over behind a proxy"
 _LONG_S = (10.0, 25.0)
 
 FAULTS: Mapping[str, Fault] = {
@@ -115,6 +116,7 @@ FAULTS: Mapping[str, Fault] = {
     GIVEN_UP: operator_faults.give_up_a_takeover,
     PUT_BACK_IN_BAKE: operator_faults.put_back_while_baking,
     CRASH_LOOP: node_faults.crash_in_a_loop,
+    HIDDEN_FAILOVER: server_faults.fail_over_unseen,
     SLOW_ROLLOUT: operator_faults.roll_out_slowly,
     LOST: partial(node_faults.kill, for_s=_LONG_S),
     CUT_OFF: partial(network_faults.cut, flags=("requests_cut", "answers_cut"), for_s=_LONG_S),

@@ -31,6 +31,18 @@ def restart(fault: Injection, *, loses_writes: bool) -> bool:
     return True
 
 
+def fail_over_unseen(fault: Injection) -> bool:
+    """Lose the store's last writes behind a proxy, which keeps all connections open.
+
+    Return False if the store is down.
+    """
+    world = fault.world
+    if world.store.up:
+        world.store.lose()
+        world.observe(world, WritesLost())
+    return world.store.up
+
+
 def split(fault: Injection) -> bool:
     """Fail the store over to its replica, while some machines keep using the old primary.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -20,6 +20,7 @@ from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.requests import Conversion, ReleaseHold, Request, SetHold
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.partitions import Layout, Place
+from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.reference_model.invariants import OperatingNode
@@ -59,6 +60,7 @@ class WorldConfig:
         takes_over: Whether agents start a new release while the old release still serves.
         lasting_switches: Whether an agent switches its program's version with a command whose
             effect remains after the agent restarts.
+        anonymous: Whether the servers cannot tell that they have restarted or failed over.
     """
 
     nodes: int = 5
@@ -84,6 +86,7 @@ class WorldConfig:
     bake_s: float = 0.0
     takes_over: bool = False
     lasting_switches: bool = False
+    anonymous: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +132,7 @@ class Kernel(ABC):
     layouts: tuple[Layout, ...] = ()
 
     def __post_init__(self) -> None:
-        self.store = SimStore(self.config.with_replica)
+        self.store = SimStore(self.config.with_replica, is_anonymous=self.config.anonymous)
         self.layouts = (Layout(partitions=self.config.partitions),)
         for place in self.layouts[0].places:
             self.server_of(place)
@@ -149,7 +152,9 @@ class Kernel(ABC):
         if place is None:
             return self.store
         if place not in self.places:
-            self.places[place] = SimStore(self.config.with_replica)
+            self.places[place] = SimStore(
+                self.config.with_replica, is_anonymous=self.config.anonymous
+            )
         return self.places[place]
 
     @property
@@ -178,7 +183,11 @@ class Kernel(ABC):
 
     @abstractmethod
     def execute(
-        self, request: Request, sender: str, store: SimStore | None = None
+        self,
+        request: Request,
+        sender: str,
+        store: SimStore | None = None,
+        shown: Sequence[Receipt] = (),
     ) -> replies.Reply:
         """Execute a request on a simulated store, send its broadcasts, and return the reply.
 

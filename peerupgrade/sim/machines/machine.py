@@ -10,6 +10,8 @@ from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.broadcasts import MemberMessage
 from peerupgrade.core.messages.effects import PersistedState, Timer
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
+from peerupgrade.core.model.partitions import Place
+from peerupgrade.core.model.receipts import Receipt, Receipts
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.node import NodeCore
@@ -138,6 +140,8 @@ class Machine:
         spoiled: The index of the release that a broken installation has left unreadable, or None.
         program: The number of the program's process that the agent runs, or 0 if there is none.
         placing: The copy of the cluster's state that tells the node which servers hold shared data.
+        receipts: What the node has to show to each anonymous server.
+        witnessed: The receipts of the store's latest replies to the node, for the checker.
         saved_until_s: When the last write to disk ends; writes keep their order.
         timers: For each timer that the node has set, a number by which a replaced timer is
             recognised.
@@ -180,6 +184,8 @@ class Machine:
     disk_full: bool = False
     removed_copies: frozenset[str] = frozenset()
     placing: ClusterRecord | None = None
+    receipts: dict[Place | None, Receipts] = field(default_factory=dict)
+    witnessed: tuple[Receipt, ...] = ()
     saved_until_s: float = 0.0
     operations: GuardedOperations = field(default_factory=GuardedOperations)
     timers: dict[Timer, int] = field(default_factory=dict)

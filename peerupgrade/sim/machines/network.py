@@ -8,15 +8,17 @@ from functools import partial
 from random import Random
 from typing import TypeVar
 
-from peerupgrade.core.data.partition_requests import dialogue, latest_placing
+from peerupgrade.core.data.partition_requests import Question, dialogue, latest_placing
 from peerupgrade.core.messages import broadcasts, inputs
 from peerupgrade.core.messages.effects import CallLock, CallStore, SendPacket
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed, Reply, SnapshotRead, View
 from peerupgrade.core.messages.requests import Request
+from peerupgrade.core.model.receipts import Receipt, Receipts
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.sim.machines.kernel import Kernel
 from peerupgrade.sim.machines.machine import STORE_TIMEOUT_S, Machine
+from peerupgrade.sim.machines.observed import WitnessServed
 from peerupgrade.sim.redis_servers import SimLockServer, SimStore
 
 _T = TypeVar("_T")
@@ -95,7 +97,7 @@ class Network:
             for number, question in enumerate(questions):
                 place = question.place
                 store = self._store_of(machine) if place is None else self.world.server_of(place)
-                self._ask(machine, store, question.request, partial(take, number))
+                self._ask(machine, store, question, partial(take, number))
 
         go_on(None)
 
@@ -103,21 +105,32 @@ class Network:
         self,
         machine: Machine,
         store: SimStore,
-        request: Request,
+        question: Question,
         answered: Callable[[Reply], None],
     ) -> None:
         """Send a request to one server, and call `answered` with the answer or a time-out."""
-        link = machine.link
+        link, request = machine.link, question.request
         answer, process, life = _once(machine, answered), store.process, machine.life
+        receipts = machine.receipts.setdefault(question.place, Receipts())
+        shown, witnessed = receipts.kept, machine.witnessed
 
         def arrive() -> None:
             if not store.up:
                 return
-            reply = self.world.execute(request, machine.name, store)
+            is_witness = store is self.world.store and not store.unnoticed.isdisjoint(witnessed)
+            reply = self.world.execute(request, machine.name, store, shown)
+            receipt = None if isinstance(reply, Failed) else store.receipt_for(request)
+            if is_witness and receipt is not None:
+                self.world.observe(self.world, WitnessServed(machine))
             if not link.answers_cut and not self._lost():
-                self.world.agenda.after(self.delay(machine), partial(heard, reply))
+                self.world.agenda.after(self.delay(machine), partial(heard, reply, receipt))
 
-        def heard(reply: Reply) -> None:
+        def heard(reply: Reply, receipt: Receipt | None) -> None:
+            if receipt is not None and machine.life == life:
+                receipts.receive(receipt, shown)
+                if question.place is None:
+                    unshown = [known for known in machine.witnessed if known not in witnessed]
+                    machine.witnessed = (*unshown, receipt)
             if store not in self.world.partitions:
                 self.world.act_when_awake(
                     machine, life, partial(self._learn, machine, _record_in(reply))
@@ -217,7 +230,12 @@ class Network:
 
         self._send(machine, arrive, arrive)
 
-    def publish(self, messages: Sequence[broadcasts.Broadcast], store: SimStore) -> None:
+    def publish(
+        self,
+        messages: Sequence[broadcasts.Broadcast],
+        store: SimStore,
+        receipt: Receipt | None = None,
+    ) -> None:
         """Broadcast messages to the nodes that subscribe to them on the server `store`."""
         for message in messages:
             members = isinstance(message, broadcasts.MemberMessage)
@@ -229,9 +247,11 @@ class Network:
                     continue
                 if link.bus_cut or link.answers_cut or self._store_of(machine) is not store:
                     continue
-                self._deliver(machine, message)
+                self._deliver(machine, message, receipt)
 
-    def _deliver(self, machine: Machine, message: broadcasts.Broadcast) -> None:
+    def _deliver(
+        self, machine: Machine, message: broadcasts.Broadcast, receipt: Receipt | None
+    ) -> None:
         now_s, link = self.world.agenda.now_s, machine.link
         arrives_s = now_s + self.delay(machine)
         if link.bus_reorders:
@@ -239,6 +259,9 @@ class Network:
         else:
             arrives_s = max(link.bus_free_s, arrives_s)
             link.bus_free_s = arrives_s
+        if receipt is not None:
+            keep = partial(machine.receipts.setdefault(None, Receipts()).receive, receipt)
+            self.world.if_alive_after(machine, arrives_s - now_s, keep)
         if isinstance(message, broadcasts.MemberMessage) and not link.bus_reorders:
             link.member_messages.append(message)
             arrive = partial(self._deliver_member_messages, machine)

@@ -96,6 +96,13 @@ class WritesLost:
 
 
 @dataclass(frozen=True, slots=True)
+class WitnessServed:
+    """A simulation event: an anonymous store has answered a node that had seen a lost write."""
+
+    machine: Machine
+
+
+@dataclass(frozen=True, slots=True)
 class PartitionRestarted:
     """A simulation event: a server of shared data has restarted, and may have lost writes."""
 
@@ -112,5 +119,6 @@ Observed: TypeAlias = (
     | StepRan
     | Reading
     | WritesLost
+    | WitnessServed
     | PartitionRestarted
 )
