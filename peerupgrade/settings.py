@@ -194,7 +194,11 @@ class Settings:
     lock_ttl_s: Annotated[
         float,
         Meta(ge=0.6, le=86_400, title="a number of seconds"),
-        about(STORE, "Duration of the master's lease."),
+        about(
+            STORE,
+            "Duration of the master's lease. A longer one suits a distant store and saves commands,"
+            " but a dead master is replaced later.",
+        ),
     ] = 3.0
     min_replicas: Annotated[
         int,
@@ -258,7 +262,11 @@ class Settings:
     ] = 1.0
     start_timeout_s: Annotated[
         Seconds,
-        about(MEMBERSHIP, "Seconds to wait at the start for an unreachable store. 0: no limit."),
+        about(
+            MEMBERSHIP,
+            "Seconds to wait at the start for an unreachable store, or for a master that cannot be"
+            " elected. 0: no limit.",
+        ),
     ] = 30.0
     on_stop: Annotated[
         Literal["leave", "stay"],

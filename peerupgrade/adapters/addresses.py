@@ -23,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 SocketAddress: TypeAlias = tuple[str, int]
 
-RESOLVE_S = 5.0
+RESOLVE_S = 7.0  # a resolver waits five seconds for a silent name server, then asks the next
 _RECEIVE_BUFFER_BYTES = 4 * 1024 * 1024  # all nodes may answer at the same time
 _BIND_ATTEMPTS = 32
 _OTHER_HINT = "give an address of this machine and a free port; port 0 takes any free one"
@@ -65,10 +65,19 @@ async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str
     return list(addresses)
 
 
+def is_ip_address(host: str) -> bool:
+    """True if a host is given by its IP address, not by a name."""
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
 async def look_up(host: str, port: int, kind: int) -> list[tuple[Any, ...]]:
     """Return what `socket.getaddrinfo` does, without asyncio's thread pool (see `threads.py`)."""
     getaddrinfo: Callable[..., list[tuple[Any, ...]]] = unpatched("socket", "getaddrinfo")
-    with suppress(socket.gaierror):  # an IP address needs no thread
+    if is_ip_address(host):  # it needs no thread
         return getaddrinfo(host, port, 0, kind, 0, socket.AI_NUMERICHOST)
     return await in_thread(getaddrinfo, host, port, 0, kind)
 

@@ -7,16 +7,23 @@ any other node. It is not a member, so looking at a cluster changes nothing in i
 from __future__ import annotations
 
 import secrets
+from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any
 
+from peerupgrade.adapters.redis.connect import REPLY_MAX_S
+from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS
+from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.api.client import Client
 from peerupgrade.core.model.schemes import LIST, parse_scheme
 from peerupgrade.errors import NotFoundError, UnavailableError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.resources.connections import open_ports
 from peerupgrade.settings import Settings
 
 _HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is longer
+_HEARTBEAT_MAX_S = 30.0
 
 
 class Visitor(Node):
@@ -38,7 +45,8 @@ class Visitor(Node):
             token=token,
             **access,
         )
-        super().__init__(settings)
+        # An operator may be much farther from the store than the nodes are.
+        super().__init__(settings, connect=partial(open_ports, timeout_s=REPLY_MAX_S))
         self._internals.role.joins = False
 
     async def wait_operating(self, *, patient: bool = False) -> None:
@@ -64,8 +72,19 @@ class Visitor(Node):
                 hint="give its name with --cluster, and check the URL",
             )
         self._internals.versions.scheme = parse_scheme(membership.view.record.scheme)
-        heard = self._internals.wait_until(lambda: core.mastership.master_seen_s is not None)
-        await finishes_within(heard, _HEARTBEAT_S)
+        heard = partial(
+            self._internals.wait_until, lambda: core.mastership.master_seen_s is not None
+        )
+        if not await finishes_within(heard(), _HEARTBEAT_S):
+            # A master sends its next heartbeat within a third of what is left of its lock.
+            await finishes_within(heard(), min(await self._lock_left_s() / 2, _HEARTBEAT_MAX_S))
+
+    async def _lock_left_s(self) -> float:
+        """Return for how long the master's lock still lasts; 0 if there is none, or no answer."""
+        with suppress(UnavailableError, *CONNECTION_ERRORS):
+            async with aclosing(await self.operations.links[0].connect()) as line:
+                return max(0, int(await line.ask("PTTL", Keys(self.settings.cluster).lock))) / 1000
+        return 0.0
 
     def client(self) -> Client:
         """Return a client for this node's API."""

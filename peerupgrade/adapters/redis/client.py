@@ -63,7 +63,7 @@ class StoreClient:
 
     Args:
         link: Finds the server and opens connections to it.
-        timeout_s: The limit for connecting, and for each reply.
+        timeout_s: The limit for each round trip.
         binary: Whether replies are bytes instead of text.
 
     Attributes:
@@ -164,7 +164,11 @@ class StoreClient:
             self._connecting = asyncio.create_task(self._open())
             self._connecting.add_done_callback(self._opened)
         # All who wait share the attempt, and it goes on if one of them is cancelled.
-        return await asyncio.shield(self._connecting)
+        attempt = self._connecting
+        await asyncio.wait([attempt])
+        if attempt.cancelled():
+            raise UnavailableError(f"cannot {doing}: the connection was closed")
+        return attempt.result()
 
     async def _open(self) -> Shared:
         line = await self._link.connect(timeout_s=self._timeout_s, binary=self._binary)
@@ -179,7 +183,8 @@ class StoreClient:
     async def aclose(self) -> None:
         """Close the connection once its pending requests have ended."""
         self._is_closed = True
-        if self._connecting is not None:  # cancelling it would also cancel those who wait for it
+        if self._connecting is not None:
+            self._connecting.cancel()
             await asyncio.wait([self._connecting])
         if self._shared is not None:
             await self._drop(self._shared, ConnectionAbortedError("the client was closed"))

@@ -16,6 +16,7 @@ from typing import Any
 
 from peerupgrade.adapters.redis.dial import L, dial
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
+from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.sentinels import Sentinels
 from peerupgrade.adapters.redis.url import Address, StoreUrl, parse_store_url
@@ -25,11 +26,12 @@ from peerupgrade.wording.secrecy import keep_secret, masked
 
 _log = logging.getLogger("peerupgrade")
 
+REPLY_MIN_S, REPLY_MAX_S = 1.0, 3.0  # the range of the time limit for one round trip
 _REDIRECTIONS_MAX = 5
 
 
 class Access:
-    """The state that all connections to one store share: its current URL, and its Sentinels.
+    """The state that all connections to one store share: its URL, addresses and Sentinels.
 
     Sentinels are the Redis processes that tell which server is the primary. `read_url` is a
     function that reads the URL again, in case its password has changed.
@@ -38,7 +40,8 @@ class Access:
     def __init__(self, url: StoreUrl, read_url: Callable[[], str] | None = None) -> None:
         self._read_url, self._failure = read_url, ""
         self._set(url)
-        self.sentinels = Sentinels(lambda: self.url)
+        self.names = HostNames()
+        self.sentinels = Sentinels(lambda: self.url, self.names)
 
     def _set(self, url: StoreUrl) -> None:
         keep_secret(url.password, url.sentinel_password)
@@ -76,7 +79,7 @@ class RedisLink:
 
     Args:
         store: The store's URL, or an `Access` object through which several links share the URL.
-        timeout_s: The limit for connecting, and for each reply.
+        timeout_s: The limit for each round trip, also while connecting.
         slot_key: The name of that Redis key. In a Redis Cluster, it decides which server is the
             right one.
         server: A fixed server of a Redis Cluster to connect to, even if it does not hold the key.
@@ -104,8 +107,7 @@ class RedisLink:
         """Open a new connection to the primary server.
 
         Args:
-            timeout_s: The limit for connecting, and for each reply. The default is that of the
-                link.
+            timeout_s: The limit for each round trip. The default is that of the link.
             binary: Whether replies are bytes instead of text.
 
         Raises:
@@ -129,16 +131,23 @@ class RedisLink:
         """
         url = self.url
         with redis_errors(url, "connect"):
-            async with asyncio.timeout(timeout_s):
-                if url.kind == "sentinel":
-                    return await self.access.sentinels.attach(line, timeout_s)
-                address = await self.find_primary(timeout_s)
-                with redis_errors(url.at(address), "connect"):
-                    return await self._dial(line, address, db=url.db)
+            if url.kind == "sentinel":
+                return await self.access.sentinels.attach(line, timeout_s)
+            address = await self.find_primary(timeout_s)
+            with redis_errors(url.at(address), "connect"):
+                return await self._dial(line, address, db=url.db)
 
     async def _dial(self, line: L, address: Address | None, *, db: int = 0) -> L:
         url = self.url
-        return await dial(line, url, address, username=url.username, password=url.password, db=db)
+        return await dial(
+            line,
+            url,
+            address,
+            self.access.names,
+            username=url.username,
+            password=url.password,
+            db=db,
+        )
 
     async def find_primary(self, timeout_s: float | None = None) -> Address | None:
         """Return the address of the primary server, or None if the URL names a Unix socket."""
@@ -147,7 +156,7 @@ class RedisLink:
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         match self.url.kind:
             case "sentinel":
-                return await self.access.sentinels.find_primary(limit_s / 2)
+                return await self.access.sentinels.find_primary(limit_s)
             case "cluster":
                 return await self._find_slot_owner(limit_s)
             case _:

@@ -7,13 +7,14 @@ import socket
 import ssl
 from typing import TypeVar
 
-from peerupgrade.adapters.addresses import look_up
+from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
 
 _DEAD_PEER_S = 3
+_TLS_ROUND_TRIPS = 3  # one for TCP, and up to two for TLS
 
 L = TypeVar("L", bound=Line)
 
@@ -22,6 +23,7 @@ async def dial(
     line: L,
     url: StoreUrl,
     address: Address | None,
+    names: HostNames,
     *,
     username: str = "",
     password: str = "",
@@ -31,7 +33,7 @@ async def dial(
 
     Return `line`, which is then an open Redis connection. `address` is None if the URL names a Unix
     socket. `username` is empty if there is only a password, and `password` is empty if the server
-    needs none.
+    needs none. The time limit of `line` applies to each round trip, and not to the name lookup.
 
     Raises:
         ReplyError: The server refuses the connection.
@@ -39,10 +41,11 @@ async def dial(
     """
     loop = asyncio.get_running_loop()
     if address is None:
-        await loop.create_unix_connection(lambda: line, url.path)
+        async with asyncio.timeout(line.timeout_s):
+            await loop.create_unix_connection(lambda: line, url.path)
     else:
         tls = _tls_of(url) if url.tls else None
-        transport = await _connect(line, address, tls)
+        transport = await _connect(line, address, names, tls)
         _detect_dead_peer(transport.get_extra_info("socket"))
     commands: list[tuple[str | int, ...]] = [("HELLO", 3), ("PING",)]
     if db:
@@ -59,15 +62,18 @@ async def dial(
     return line
 
 
-async def _connect(line: Line, address: Address, tls: ssl.SSLContext | None) -> asyncio.Transport:
+async def _connect(
+    line: Line, address: Address, names: HostNames, tls: ssl.SSLContext | None
+) -> asyncio.Transport:
     """Connect to the first IP address of a host that accepts the connection."""
     host, port = address
     errors = []
-    for *_, (ip, *_) in await look_up(host, port, socket.SOCK_STREAM):
+    for ip in await names.addresses_of(host):
         try:
-            transport, _ = await asyncio.get_running_loop().create_connection(
-                lambda: line, ip, port, ssl=tls, server_hostname=host if tls else None
-            )
+            async with asyncio.timeout(line.timeout_s * (_TLS_ROUND_TRIPS if tls else 1)):
+                transport, _ = await asyncio.get_running_loop().create_connection(
+                    lambda: line, ip, port, ssl=tls, server_hostname=host if tls else None
+                )
         except ssl.SSLError:
             raise
         except OSError as error:

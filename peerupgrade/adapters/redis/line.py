@@ -9,6 +9,9 @@ the connection is given up, and commands without a reply may or may not have bee
 
 A deadline can also pass because this process did not run: its container was frozen or throttled, or
 its event loop was blocked. That says nothing about the server, which therefore gets that time back.
+
+A large command or reply needs several round trips, because TCP sends little at first. So a large
+command gets more time, and no deadline passes while replies are arriving.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ Arg: TypeAlias = str | bytes | int
 Receive: TypeAlias = Callable[[str], None]
 
 _LAST_LOOK_S = 0.01  # long enough for the event loop to read a reply that has already arrived
+_WINDOW_BYTES = 32_768  # with each further round trip, TCP sends twice as much
 
 # The library accepts any tuple, contrary to its annotation.
 _pack = cast("Callable[[Sequence[Arg]], bytes]", pack_command)
@@ -46,7 +50,7 @@ class Line(asyncio.Protocol):
     """
 
     def __init__(self, timeout_s: float, *, binary: bool = False) -> None:
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         self._reader = Reader(
             protocolError=ProtocolError,
             replyError=ReplyError,
@@ -56,6 +60,7 @@ class Line(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._pending: deque[tuple[float, asyncio.Future[Any]]] = deque()  # with their deadlines
         self._timer: asyncio.TimerHandle | None = None  # for the first deadline
+        self._progress_at_s = -inf  # when a reply, or a part of one, last arrived
         self._extended_at_s = -inf  # deadlines up to this time have been extended once
         self._ignored = self._loop.create_future()  # stands for the replies to `post`
         self._ignored.cancel()
@@ -82,8 +87,9 @@ class Line(asyncio.Protocol):
         The caller need not await the future. If the server replies with an error, the future fails
         with `ReplyError`. A lost connection causes `OSError` or `ProtocolError`.
         """
-        self._send(_pack(command))
-        return self._expect_reply()
+        packed = _pack(command)
+        self._send(packed)
+        return self._expect_reply(1 + (len(packed) // _WINDOW_BYTES).bit_length())
 
     def post(self, *command: Arg) -> None:
         """Send a Redis command and ignore its reply.
@@ -94,18 +100,18 @@ class Line(asyncio.Protocol):
             OSError, ProtocolError: The connection is lost.
         """
         self._send(_pack(command))
-        self._pending.append((self._loop.time() + self._timeout_s, self._ignored))
+        self._pending.append((self._loop.time() + self.timeout_s, self._ignored))
 
     def begin_all(self, *commands: Sequence[Arg]) -> list[asyncio.Future[Any]]:
         """Send several Redis commands in one write, and return a future for each reply."""
         self._send(b"".join(map(_pack, commands)))
         return [self._expect_reply() for _ in commands]
 
-    def _expect_reply(self) -> asyncio.Future[Any]:
+    def _expect_reply(self, round_trips: int = 1) -> asyncio.Future[Any]:
         reply = self._loop.create_future()
-        self._pending.append((self._loop.time() + self._timeout_s, reply))
+        self._pending.append((self._loop.time() + self.timeout_s * round_trips, reply))
         if self._timer is None:
-            self._check_in(self._timeout_s)
+            self._check_in(self.timeout_s)
         return reply
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
@@ -171,6 +177,7 @@ class Line(asyncio.Protocol):
         if not self._pending:  # a server that has too many clients says so at once
             raise reply if isinstance(reply, ReplyError) else ProtocolError("a reply to nothing")
         _, future = self._pending.popleft()
+        self._progress_at_s = self.received_at_s
         if future.done():
             return  # the caller was cancelled
         if isinstance(reply, ReplyError):
@@ -205,12 +212,13 @@ class Line(asyncio.Protocol):
         self._timer = None
         if not self._pending:
             return
-        deadline_s, now_s = self._pending[0][0], self._loop.time()
+        deadline_s = max(self._pending[0][0], self._progress_at_s + self.timeout_s)
+        now_s = self._loop.time()
         if deadline_s > now_s:
-            self._check_in(deadline_s - now_s)
+            self._check_in(min(deadline_s - now_s, self.timeout_s))
         elif deadline_s > self._extended_at_s:
             self._extended_at_s = now_s
-            self._check_in(min(max(now_s - due_s, _LAST_LOOK_S), self._timeout_s))
+            self._check_in(min(max(now_s - due_s, _LAST_LOOK_S), self.timeout_s))
         else:
             self.lose(TimeoutError("no reply in time"))
 
@@ -225,8 +233,11 @@ class Line(asyncio.Protocol):
         self.received_at_s = self._loop.time()
         self._reader.feed(data)
         try:
-            while (reply := self._reader.gets()) is not False:
+            if (reply := self._reader.gets()) is False:
+                self._progress_at_s = self.received_at_s
+            while reply is not False:
                 self.received(reply)
+                reply = self._reader.gets()
         except (ProtocolError, ReplyError) as error:
             self.lose(error)
 

@@ -6,10 +6,11 @@ says where our algorithm differs.
 
 Theory of operation: a call never takes longer than `lock_timeout_s`, whatever the server does. A
 separate task opens the connection and continues after a call has timed out, so that the next call
-can use it. The connection is dropped after any error, because only a new one shows whether the
-server has restarted. A restarted server may have forgotten a lock, so it only votes after every
-such lock would have expired (R30). Redlock calls this a delayed restart; here the client enforces
-it, from the server's uptime.
+can use it. A call that runs out of time keeps the connection, because it may have spent that time
+waiting for it. The connection is dropped after any error, such as a reply that is overdue, because
+only a new one shows whether the server has restarted. A restarted server may have forgotten a lock,
+so it only votes after every such lock would have expired (R30). Redlock calls this a delayed
+restart; here the client enforces it, from the server's uptime.
 """
 
 from __future__ import annotations
@@ -86,12 +87,14 @@ class RedisLockServer:
         self._calling = asyncio.Lock()
         self._closing: set[asyncio.Task[None]] = set()
         self.failure: Failed | None = None
+        self._logged: Failed | None = None
 
     async def call(self, request: LockRequest) -> LockReply:
         """Ask the server once to grant, extend or release the lock that makes a node the master.
 
         The reply's `answered` is False if the server did not answer in time.
         """
+        is_first = self._connection is None
         try:
             async with asyncio.timeout(self._timeout_s), self._calling:
                 reply = await self._call(request)
@@ -99,9 +102,10 @@ class RedisLockServer:
             self._set_failure(Failed.from_error(error))
         except TimeoutError:
             text = f"{self._link.url} does not answer within {self._timeout_s:g} s"
-            self._set_failure(Failed(text))
+            # The first call to a distant server spends its time on connecting.
+            self._set_failure(Failed(text), is_expected=is_first and self.failure is None)
         else:
-            self.failure = None
+            self.failure = self._logged = None
             return reply
         return LockReply(False, answered=False)
 
@@ -111,6 +115,8 @@ class RedisLockServer:
         await asyncio.gather(*self._closing)
 
     async def _call(self, request: LockRequest) -> LockReply:
+        if self._is_lost():  # for example, because the server closes idle connections
+            self._drop()
         if self._connection is None:
             self._connection = asyncio.create_task(self._connect())
             self._connection.add_done_callback(self._forget_failed)
@@ -118,9 +124,16 @@ class RedisLockServer:
         voter = await asyncio.shield(self._connection)
         try:
             return await self._ask(voter, request)
-        except BaseException:
+        except PeerUpgradeError:
             self._drop()
             raise
+
+    def _is_lost(self) -> bool:
+        connection = self._connection
+        if connection is None or not connection.done():
+            return False
+        has_failed = connection.cancelled() or connection.exception() is not None
+        return has_failed or connection.result().line.lost.done()
 
     async def _connect(self) -> _Voter:
         line = await self._link.connect()
@@ -133,6 +146,7 @@ class RedisLockServer:
         for problem in silent_losses(facts):
             _log.warning("%s: %s; %s", self._link.url, problem.text, problem.hint)
         wait_s = _wait_before_voting_s(facts, self._ttl_s)
+        line.timeout_s = self._timeout_s
         return _Voter(line, asyncio.get_running_loop().time() + wait_s)
 
     def _forget_failed(self, connection: asyncio.Task[_Voter]) -> None:
@@ -162,9 +176,10 @@ class RedisLockServer:
             case ReleaseLock(token):
                 return [token, self._channel]
 
-    def _set_failure(self, failure: Failed) -> None:
+    def _set_failure(self, failure: Failed, *, is_expected: bool = False) -> None:
         """Remember why the lock server has failed, and log the reason if it is new."""
-        if failure != self.failure:
+        if failure != self._logged and not is_expected:
+            self._logged = failure
             _log.warning("%s", failure)
         self.failure = failure
 

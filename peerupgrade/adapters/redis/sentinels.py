@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 from peerupgrade.adapters.redis.dial import dial
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError
+from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl, host_port
 from peerupgrade.errors import ConfigError, UnavailableError
@@ -22,7 +23,7 @@ from peerupgrade.errors import ConfigError, UnavailableError
 _NEWS = ("+selected-slave", "+promoted-slave", "+switch-master")
 _LEAVING = ("send_slaveof_noone", "wait_promotion")  # a replica was selected, and is promoted next
 _LATE_S = 0.2  # after a majority has answered, which may not know of a failover yet
-_ASK_S, _RETRY_S = 1.0, 2.0
+_RETRY_S = 2.0
 _WRONG_PASSWORD = ("NOAUTH", "WRONGPASS")
 
 L = TypeVar("L", bound=Line)
@@ -47,8 +48,8 @@ class Sentinels:
     `url_of` returns the current URL of the store.
     """
 
-    def __init__(self, url_of: Callable[[], StoreUrl]) -> None:
-        self._url_of = url_of
+    def __init__(self, url_of: Callable[[], StoreUrl], names: HostNames) -> None:
+        self._url_of, self._names = url_of, names
         self._lines = WeakKeyDictionary[Line, _Primary]()
 
     async def attach(self, line: L, timeout_s: float) -> L:
@@ -62,14 +63,16 @@ class Sentinels:
             ReplyError: The primary refuses the connection.
             OSError, ProtocolError: No connection could be made.
         """
-        url, primary = self._url_of(), await self._find(timeout_s / 2)
+        url, primary = self._url_of(), await self._find(timeout_s)
         address = primary.address
         if primary.is_leaving:
             raise UnavailableError(
                 f"cannot connect: the Sentinels of {url} are replacing {host_port(address)}",
                 hint="try again in a moment",
             )
-        await dial(line, url, address, username=url.username, password=url.password, db=url.db)
+        await dial(
+            line, url, address, self._names, username=url.username, password=url.password, db=url.db
+        )
         try:
             replication = await line.ask("INFO", "replication")
         except BaseException:
@@ -96,12 +99,14 @@ class Sentinels:
         return (await self._find(timeout_s)).address
 
     @asynccontextmanager
-    async def following(self) -> AsyncIterator[None]:
+    async def following(self, timeout_s: float = 1.0) -> AsyncIterator[None]:
         """Watch the Redis Sentinels for failovers until the `async with` block ends.
 
         When they replace the primary server, the connections to the old primary are closed.
         """
-        tasks = [asyncio.create_task(self._follow(host)) for host in self._url_of().hosts]
+        tasks = [
+            asyncio.create_task(self._follow(host, timeout_s)) for host in self._url_of().hosts
+        ]
         try:
             yield
         finally:
@@ -109,11 +114,11 @@ class Sentinels:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _follow(self, address: Address) -> None:
+    async def _follow(self, address: Address, timeout_s: float) -> None:
         changed = asyncio.Event()
         while True:
             with suppress(*CONNECTION_ERRORS):
-                async with aclosing(await self._open(address, _ASK_S)) as line:
+                async with aclosing(await self._open(address, timeout_s)) as line:
                     line.lost.add_done_callback(lambda _: changed.set())
                     await line.subscribe(_NEWS, lambda _: changed.set())
                     while not line.lost.done():
@@ -207,15 +212,14 @@ class Sentinels:
         elif url.password:
             known += dict.fromkeys([(url.username, url.password), ("", url.password)])
         refusal: ReplyError | None = None
-        async with asyncio.timeout(timeout_s):
-            for username, password in known:
-                try:
-                    return await dial(
-                        Line(timeout_s), url, address, username=username, password=password
-                    )
-                except ReplyError as error:
-                    if error.code not in _WRONG_PASSWORD:
-                        raise
-                    refusal = error
+        for username, password in known:
+            try:
+                return await dial(
+                    Line(timeout_s), url, address, self._names, username=username, password=password
+                )
+            except ReplyError as error:
+                if error.code not in _WRONG_PASSWORD:
+                    raise
+                refusal = error
         assert refusal is not None
         raise refusal

@@ -152,6 +152,8 @@ def local_blockers(
     store_answers: bool,
     refusal: Failed | None = None,
     locks: Sequence[Failed] = (),
+    *,
+    lock_ttl_s: float = 0.0,
 ) -> list[Blocker]:
     """Return the blockers that only this node knows: lost connections, or its suspension.
 
@@ -161,6 +163,7 @@ def local_blockers(
         store_answers: Whether the store answers this node.
         refusal: The error of a store that answers but refuses to work.
         locks: The errors of the lock servers that did not vote last time.
+        lock_ttl_s: The lifetime of the master's lock, in which it sends three heartbeats.
     """
     blockers = []
     if refusal is not None:
@@ -175,7 +178,7 @@ def local_blockers(
     elif (
         refusal is None
         and store_answers
-        and (heartbeat_age_s is None or heartbeat_age_s > _HEARTBEAT_MISSING_S)
+        and (heartbeat_age_s is None or heartbeat_age_s > max(_HEARTBEAT_MISSING_S, lock_ttl_s))
     ):
         since_ms = _ago(now_ms, heartbeat_age_s) if heartbeat_age_s is not None else 0
         blockers.append(reasons.no_master(status.name, heartbeat_age_s, since_ms))

@@ -71,10 +71,18 @@ def quorum(servers: int) -> int:
 def lock_timeout_s(ttl_s: float) -> float:
     """Return how many seconds to wait for one server's answer in the election of the master.
 
-    `ttl_s` is the lifetime of the master's lock. The timeout is a small part of it, so that a
-    silent server does not delay the election much.
+    `ttl_s` is the lifetime of the master's lock. After an extension without an answer, there is
+    still time for a second one.
     """
-    return min(0.250, ttl_s / 10)
+    return ttl_s / 4
+
+
+def least_ttl_s(round_trip_s: float) -> float:
+    """Return the shortest lifetime of the master's lock that is reliable at this distance.
+
+    A request takes two round trips if the server does not have its script yet.
+    """
+    return 2 * round_trip_s / lock_timeout_s(1.0)
 
 
 def safety_margin_s(ttl_s: float) -> float:
@@ -334,7 +342,8 @@ class Mastership:
         claim = Claim(self.node_id, self.token, self.epoch_known)
         return [
             CallStore(Requester.MASTERSHIP, claim, self._round),
-            self.timers.set(Timer.ROUND, now + self.ttl_s / 3),
+            # The claim may need a new connection. The last third is for the first extension.
+            self.timers.set(Timer.ROUND, self._started_s + self.ttl_s * 2 / 3),
         ]
 
     def _round_lost(self, now: float) -> list[Effect]:

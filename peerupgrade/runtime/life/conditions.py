@@ -34,6 +34,7 @@ from peerupgrade.runtime.life.failed_start import (
     downgrade_command,
     forming_warning,
     late_rollback,
+    no_election,
     start_over_hint,
     stuck_verification,
 )
@@ -64,6 +65,7 @@ class NodeConditions:
         self._ports, self._cluster = ports, settings.cluster
         self._settings = settings
         self._advice = ""
+        self._began_s = ports.clock.now_s()
         self._core = core
         self._driver = driver
         self._waiters = waiters
@@ -77,7 +79,7 @@ class NodeConditions:
         Args:
             timeout_s: How long to wait for the store's first response, or None for no limit. The
                 limit also applies if the store has restarted, and will admit no node until an
-                operator acts.
+                operator acts, and if no master can be elected.
             patient: Whether to keep waiting while the installed version is older than the acting
                 version.
 
@@ -105,6 +107,8 @@ class NodeConditions:
         membership = self._core.membership
         config, operating = membership.config, membership.operating
         if operating is None or operating >= config.installed or config.observes:
+            return
+        if config.bake_ms:  # no raise is near, so the start need not read the members
             return
         try:
             snapshot = await self._snapshot()
@@ -143,6 +147,9 @@ class NodeConditions:
         while not await finishes_within(self._until(is_decided), timeout_s):
             if is_available() and (membership.view is None or not membership.view.verified):
                 return
+            if is_available() and (error := self._election_error()):
+                _log.warning("The program serves before its node has joined: %s", error)
+                return
         gossiping = self._core.gossiping
         if membership.store_failed_s is not None and is_available():
             if membership.peer_record is not None or (gossiping is not None and gossiping.join):
@@ -166,14 +173,31 @@ class NodeConditions:
             # A server such as gunicorn ends with all its workers if one of them fails to start.
             _log.warning("%s still waits for its store: %s", membership.config.id, error)
         is_decided = partial(self._is_start_decided, patient=patient)
-        while not await finishes_within(self._until(is_decided), None if patient else timeout_s):
-            is_starting = membership.state is NodeState.STARTING
+        while not await finishes_within(self._until(is_decided), timeout_s):
+            # A node that has served before outlasts this, as it outlasts a store that is down.
+            if membership.persisted_state.record is None and (failed := self._election_error()):
+                raise failed
+            is_starting = membership.state is NodeState.STARTING and not patient
             snapshot = await self._snapshot() if is_starting else None
             name = membership.config.id
             if snapshot and (stuck := stuck_verification(snapshot, name, self._cluster)):
                 raise stuck
         if not self._may_serve():
             raise self._below_acting_error()
+
+    def _election_error(self) -> UnavailableError | None:
+        """Return an error if the start waits for a master, and none can be elected."""
+        mastership, view = self._core.mastership, self._core.membership.view
+        if view is None or not mastership.eligible or mastership.holding:
+            return None
+        if view.verified and view.record is not None and view.record.acting is not None:
+            return None  # the store admits nodes without a master
+        silent_s = self._ports.clock.now_s() - (mastership.master_seen_s or self._began_s)
+        # The lock of a dead master must expire, and a restarted server does not vote for as long.
+        if silent_s < mastership.ttl_s * (3 if mastership.quorum_lost_since_s is None else 1):
+            return None
+        failures = [lock.failure for lock in self._ports.locks] + [self._driver.store_refusal]
+        return no_election(mastership.node_id, [failure for failure in failures if failure])
 
     def _has_answer(self) -> bool:
         return self._core.membership.view is not None or self._may_serve()
@@ -348,9 +372,9 @@ class NodeConditions:
 
 
 def _can_raise_alone(snapshot: Snapshot, config: NodeConfig, operating: Version) -> bool:
-    """Return True if a node is the only member, and no bake time, hold or hook delays its raise."""
+    """Return True if a node is the only member, and no hold or hook delays its raise."""
     record = snapshot.record
-    if record is None or set(snapshot.members) != {config.id} or config.bake_ms:
+    if record is None or set(snapshot.members) != {config.id}:
         return False
     has_hooks = any(version > operating for version in config.steps.get(HookPhase.BEFORE, ()))
     return not (has_hooks or record.rollout or any(raise_holds(record, snapshot.now_ms)))

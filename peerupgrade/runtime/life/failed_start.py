@@ -6,7 +6,10 @@ ask, and perhaps there is none.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import verify_blockers
@@ -36,6 +39,16 @@ def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> Unavailab
         f" {'; '.join(blocker.evidence for blocker in stuck)}",
         hint=f"start {stuck[0].subject} again; or, if it is gone for good: peerupgrade exclude"
         f" {stuck[0].subject} --confirm-stopped --reason gone --cluster {cluster} --store URL",
+    )
+
+
+def no_election(name: str, failures: Sequence[Failed]) -> UnavailableError:
+    """Return the error for a node that needs a master to join. `failures` are the servers'."""
+    causes = "; ".join(dict.fromkeys(failure.reason for failure in failures))
+    return UnavailableError(
+        f"node {name!r} cannot join, because no master can be elected:"
+        f" {causes or 'the store does not confirm one in time'}",
+        hint="check the store and the lock_servers; if they are far away, increase lock_ttl_s",
     )
 
 

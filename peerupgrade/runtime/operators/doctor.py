@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
+import math
 import secrets
+import time
 from collections.abc import Sequence
 from contextlib import aclosing
 
-from redis.asyncio import Redis
-
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connect import REPLY_MAX_S, RedisLink
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys, partition_names
-from peerupgrade.adapters.redis.plain_client import open_client
+from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.preflight import preflight, problems
 from peerupgrade.adapters.redis.url import host_port
 from peerupgrade.api.node_view import Finding
 from peerupgrade.core.explain.releases import releases_text
+from peerupgrade.core.mastership.election import least_ttl_s
 from peerupgrade.core.messages.replies import Failed, SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.names import join_names, sort_naturally
@@ -29,12 +30,13 @@ from peerupgrade.runtime.operators.receivers import read_refusals
 from peerupgrade.wording.sentences import counted
 
 _SKEW_S_MAX = 5.0
+_SAMPLES = 3
 _PARTITIONS_ASKED = 64  # an evenly spaced sample, so that it includes every primary
 _PROBE_MS = 10_000  # the key expires even if this process dies
 
 
 async def examine(
-    links: Sequence[RedisLink], store: Store, cluster: str, partitions: int
+    links: Sequence[RedisLink], store: Store, cluster: str, partitions: int, lock_ttl_s: float
 ) -> list[Finding]:
     """Check each server and the cluster's stored state, and return the findings for operators.
 
@@ -47,6 +49,8 @@ async def examine(
     is_usable = all(finding.level != "error" for finding in findings)
     for number, link in enumerate(links[1:], 1):
         findings += await _check_server(f"lock server {number}", link, keys)
+    for link in links:
+        findings += await _check_distance(link, keys, lock_ttl_s)
     if not is_usable:
         return findings
     reply = await store.call(ReadSnapshot())
@@ -81,6 +85,31 @@ async def _check_connections(link: RedisLink, members: int) -> list[Finding]:
     return [Finding("warning", "store", text, hint)]
 
 
+async def _check_distance(link: RedisLink, keys: Keys, lock_ttl_s: float) -> list[Finding]:
+    """Warn if a server is too far from here for a master to keep its lock."""
+    took_s = []
+    try:
+        with redis_errors(link.url, "examine it"):
+            async with aclosing(await link.connect(timeout_s=REPLY_MAX_S)) as line:
+                for _ in range(_SAMPLES):
+                    began_s = time.monotonic()
+                    left_s = await line.ask("PTTL", keys.lock) / 1000
+                    took_s.append(time.monotonic() - began_s)
+    except PeerUpgradeError:
+        return []  # the check of the server has reported it
+    needed_s = least_ttl_s(min(took_s))
+    # A command that asks the store may lack the nodes' setting. A living master has at least two
+    # thirds of its lock left.
+    if needed_s <= (left_s * 3 / 2 if left_s > lock_ttl_s else lock_ttl_s):
+        return []
+    text = (
+        f"a round trip from here to {link.url} takes {min(took_s) * 1000:.0f} ms, which is too far"
+        f" for a master to keep a lock of {lock_ttl_s:g} s"
+    )
+    hint = f"set lock_ttl_s = {math.ceil(needed_s) + 1} on all nodes, or use a nearer server"
+    return [Finding("warning", "distance", text, hint)]
+
+
 async def _check_notifications(store: Store) -> list[Finding]:
     """Warn about notifications that could not be delivered, because operators would miss them."""
     failed = await read_refusals(store)
@@ -111,25 +140,24 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
                 text = f"{facts.product} {version} answers at {link.url.redacted}"
                 findings.append(Finding("ok", subject, text))
                 findings += [Finding(p.level, subject, p.text, p.hint) for p in problems(facts)]
-            async with open_client(link) as client:
-                findings += await _check_keys(subject, client, keys)
-            if facts.role == "primary":
-                with redis_errors(link.url, "write a key"):
-                    async with open_client(link) as client:
-                        findings += await _check_write(subject, client, keys)
+                findings += await _check_keys(subject, line, keys)
+                if facts.role == "primary":
+                    with redis_errors(link.url, "write a key"):
+                        findings += await _check_write(subject, line, keys)
     except PeerUpgradeError as error:
         findings.append(Finding("error", subject, error.message, error.hint))
     return findings
 
 
-async def _check_keys(subject: str, client: Redis, keys: Keys) -> list[Finding]:
+async def _check_keys(subject: str, line: Line, keys: Keys) -> list[Finding]:
     """Report keys of this cluster that have the wrong Redis type, as another program wrote them.
 
     `subject` names the server in the findings.
     """
     findings = []
-    for key, kind in keys.kinds.items():
-        stored_type = str(await client.type(key))
+    replies = line.begin_all(*(("TYPE", key) for key in keys.kinds))
+    for (key, kind), reply in zip(keys.kinds.items(), replies, strict=True):
+        stored_type = await reply
         if stored_type not in (kind, "none"):
             text = f"the key {key} has type {stored_type}, not {kind}: another program wrote it"
             hint = f"remove it (DEL '{key}'), or use another cluster name or database"
@@ -137,16 +165,16 @@ async def _check_keys(subject: str, client: Redis, keys: Keys) -> list[Finding]:
     return findings
 
 
-async def _check_write(subject: str, client: Redis, keys: Keys) -> list[Finding]:
+async def _check_write(subject: str, line: Line, keys: Keys) -> list[Finding]:
     """Test that a server accepts writes: write a key, read it back, and remove it.
 
     Return no findings if that works. `subject` names the server in a finding.
     """
     value = secrets.token_hex(8)
     key = f"{keys.probe}:{value}"  # another check may run at the same time
-    await client.set(key, value, px=_PROBE_MS)
-    read_back = await client.get(key)
-    await client.delete(key)
+    await line.ask("SET", key, value, "PX", _PROBE_MS)
+    read_back = await line.ask("GET", key)
+    await line.ask("DEL", key)
     if read_back == value:
         return []
     text = f"a key that was just written reads {read_back!r}"

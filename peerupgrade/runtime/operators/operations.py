@@ -76,7 +76,7 @@ from peerupgrade.runtime.program.version_reader import VersionReader
 from peerupgrade.telemetry.measurements import Measurements
 from peerupgrade.wording.secrecy import masked
 
-_STORE_TIMEOUT_S = 1.5
+_REPORT_ROUND_TRIPS = 3  # a report waits for the store as long as this many replies may take
 _REPORT_INTERVAL_S = 1.0
 _COMMAND_ATTEMPTS = 10
 _HINTED_MAX = 5  # the most nodes that a hint names
@@ -180,7 +180,7 @@ class Operations:
         if not self.links:
             return None
         try:
-            line = await self.links[0].connect(timeout_s=_STORE_TIMEOUT_S)
+            line = await self.links[0].connect()
         except PeerUpgradeError as error:
             failure = replies.Failed.from_error(error)
             return failure if failure.refused else None
@@ -320,7 +320,9 @@ class Operations:
         status = replace(status, store_unreachable_s=max(status.store_unreachable_s, failing_s))
         refusal = failure if failure is not None and failure.refused else None
         lock_failures = [lock.failure for lock in self.ports.locks if lock.failure is not None]
-        return local_blockers(status, now_ms, live, refusal, lock_failures)
+        return local_blockers(
+            status, now_ms, live, refusal, lock_failures, lock_ttl_s=self.core.lock.ttl_s
+        )
 
     async def _read_store(self) -> tuple[Snapshot | None, replies.Failed | None]:
         """Read the cluster's state, and return it together with the store's failure, if any.
@@ -328,8 +330,9 @@ class Operations:
         Both can be present, because a store that refuses writes may still answer reads.
         """
         store = self.ports.store
+        reply_s = self.links[0].timeout_s if self.links else 1.0
         try:
-            async with asyncio.timeout(_STORE_TIMEOUT_S):
+            async with asyncio.timeout(_REPORT_ROUND_TRIPS * reply_s):
                 reply = await store.call(ReadSnapshot())
                 if isinstance(reply, replies.SnapshotRead):
                     return reply.snapshot, await store.refusal()
@@ -393,7 +396,9 @@ class Operations:
         from peerupgrade.runtime.operators.doctor import examine
 
         partitions = self.core.config.partitions
-        return await examine(self.links, self.ports.store, self.cluster, partitions)
+        return await examine(
+            self.links, self.ports.store, self.cluster, partitions, self.core.lock.ttl_s
+        )
 
     async def refused_notifications(self) -> list[str]:
         """Return the error text of each notification that its receiver has not accepted."""

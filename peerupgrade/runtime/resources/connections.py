@@ -16,7 +16,7 @@ from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
 from peerupgrade.adapters.gossip import gossip_link
 from peerupgrade.adapters.redis.bus import RedisBus
-from peerupgrade.adapters.redis.connect import Access, RedisLink
+from peerupgrade.adapters.redis.connect import REPLY_MAX_S, REPLY_MIN_S, Access, RedisLink
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.partitions import PartitionedStore
@@ -38,7 +38,6 @@ from peerupgrade.settings import Settings, split_address
 
 _log = logging.getLogger("peerupgrade")
 
-_STORE_TIMEOUT_S = 1.0
 _ANY_STORE = "redis://localhost"
 _SHARED_STORE = ".store"  # names of nodes never start with a dot
 
@@ -149,19 +148,28 @@ def _is_embedded_store_intact(settings: Settings) -> bool:
     return is_intact(_embedded_directory(settings))
 
 
-def store_links(settings: Settings, store: StoreUrl | Access) -> list[RedisLink]:
+def store_links(
+    settings: Settings, store: StoreUrl | Access, timeout_s: float = 0.0
+) -> list[RedisLink]:
     """Return a `RedisLink`, which opens connections, for each server that elects the master.
 
     A node becomes master by taking a lock on these servers. The first is the store, and the others
     are those of the setting `lock_servers`.
     """
     slot_key = Keys(settings.cluster).record
-    lock_s = lock_timeout_s(settings.lock_ttl_s)
-    locks = [(parse_store_url(url), lock_s) for url in settings.lock_servers]
     return [
-        RedisLink(server, timeout_s=timeout_s, slot_key=slot_key)
-        for server, timeout_s in [(store, _STORE_TIMEOUT_S), *locks]
+        RedisLink(server, timeout_s=timeout_s or _reply_timeout_s(settings), slot_key=slot_key)
+        for server in (store, *map(parse_store_url, settings.lock_servers))
     ]
+
+
+def _reply_timeout_s(settings: Settings) -> float:
+    """Return the limit for one round trip to a server.
+
+    It grows with `lock_ttl_s`, so that one setting adapts a node to a distant store. It stops at a
+    few seconds, because the program's requests wait this long for a store that hangs.
+    """
+    return min(max(REPLY_MIN_S, lock_timeout_s(settings.lock_ttl_s)), REPLY_MAX_S)
 
 
 async def check_connections(settings: Settings, held: Collection[str]) -> None:
@@ -241,7 +249,7 @@ async def check_store(settings: Settings) -> None:
             raise other_store_error(settings.name, known.store, "")
         return
     (link, *_) = store_links(settings, parse_store_url(settings.store))
-    store = RedisStore(link, settings.cluster, timeout_s=_STORE_TIMEOUT_S, converts=False)
+    store = RedisStore(link, settings.cluster, timeout_s=link.timeout_s, converts=False)
     try:
         reply = await store.call(ReadRecord())
     finally:
@@ -259,7 +267,7 @@ async def check_store(settings: Settings) -> None:
 
 @asynccontextmanager
 async def open_ports(
-    settings: Settings, read_store: Callable[[], str] | None = None
+    settings: Settings, read_store: Callable[[], str] | None = None, *, timeout_s: float = 0.0
 ) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
     """Open a node's disk and its connections to servers and other nodes; close them on exit.
 
@@ -270,6 +278,7 @@ async def open_ports(
     Args:
         settings: The node's settings.
         read_store: A function that reads the store's URL again, in case its password has changed.
+        timeout_s: The limit for one round trip to a server; 0 for that of the settings.
 
     Yields:
         The opened connections, and a `RedisLink` for each server that takes part in electing the
@@ -293,20 +302,23 @@ async def open_ports(
             raise other_store_error(settings.name, before, "")
         store_url = settings.store or await stack.enter_async_context(_embedded_store(settings))
         access = Access(parse_store_url(store_url), read_store)
-        links = store_links(settings, access)
+        links = store_links(settings, access, timeout_s)
+        timeout_s = links[0].timeout_s
+        for link in links:
+            stack.push_async_callback(link.access.names.aclose)
         if access.url.kind == "sentinel":
-            await stack.enter_async_context(access.sentinels.following())
+            await stack.enter_async_context(access.sentinels.following(timeout_s))
 
         servers = Servers()
         stack.push_async_callback(servers.aclose)
 
         def connect(name: str) -> RedisStore:
-            link = RedisLink(access, timeout_s=_STORE_TIMEOUT_S, slot_key=Keys(name).record)
+            link = RedisLink(access, timeout_s=timeout_s, slot_key=Keys(name).record)
             return RedisStore(
                 link,
                 name,
                 min_replicas=settings.min_replicas,
-                timeout_s=_STORE_TIMEOUT_S,
+                timeout_s=timeout_s,
                 servers=None if name == settings.cluster else servers,
             )
 

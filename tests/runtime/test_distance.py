@@ -1,0 +1,199 @@
+"""Nodes whose store is far away, or whose name service is slow."""
+
+import asyncio
+import socket
+import threading
+from contextlib import aclosing
+
+import pytest
+import pytest_asyncio
+
+from peerupgrade import Node, Settings
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.redis import host_names
+from peerupgrade.adapters.redis.client import StoreClient
+from peerupgrade.adapters.redis.lock import RedisLockServer
+from peerupgrade.adapters.redis.store import RedisStore
+from peerupgrade.core.messages.locks import AcquireLock
+from peerupgrade.errors import UnavailableError
+from peerupgrade.runtime.visitor import Visitor
+from tests.support.distance import distant_url
+from tests.support.server import answering
+from tests.support.store_link import link_to
+from tests.support.waiting import WAIT_S, eventually, until
+
+pytestmark = pytest.mark.asyncio
+
+
+@pytest_asyncio.fixture
+async def url(tmp_path):
+    async with EmbeddedServer(tmp_path / "server", tcp=True) as server:
+        yield server.url
+
+
+class NameService:
+    """Answers every lookup with `answer` after `delay_s`."""
+
+    def __init__(self):
+        self.answer, self.delay_s, self.ended = "127.0.0.1", 0.0, threading.Event()
+        self._usual = socket.getaddrinfo
+
+    def __call__(self, host, *args, **options):
+        if host != "store.test":
+            return self._usual(host, *args, **options)
+        self.ended.wait(self.delay_s)
+        if isinstance(self.answer, int):
+            raise socket.gaierror(self.answer, "failed")
+        return self._usual(self.answer, *args, **options)
+
+
+@pytest.fixture
+def names(monkeypatch):
+    monkeypatch.setattr(socket, "getaddrinfo", service := NameService())
+    yield service
+    service.ended.set()
+
+
+def named(url):
+    return url.replace("127.0.0.1", "store.test")
+
+
+def container(url, **settings):
+    usual = {"installed": "1.0", "ephemeral": True, "quarantine_s": 0.0, "bake_s": 0.01}
+    return Node(Settings(store=url, **usual | settings))
+
+
+async def test_only_the_first_connection_waits_for_a_slow_name(url, names, monkeypatch):
+    monkeypatch.setattr(host_names, "_SLOW_S", 0.1)
+    link = link_to(named(url), "c", timeout_s=0.5)
+    async with aclosing(link.access.names):
+        for names.delay_s in (0.6, None):  # the second lookup never ends
+            async with aclosing(await link.connect()) as line:
+                assert await line.ask("PING")
+
+
+async def test_a_name_is_followed_and_outlasts_its_service(names):
+    async with aclosing(host_names.HostNames()) as known:
+        assert await known.addresses_of("store.test") == ("127.0.0.1",)
+        for names.answer in ("127.0.0.2", socket.EAI_AGAIN):
+            assert await known.addresses_of("store.test") == ("127.0.0.2",)
+        names.answer = socket.EAI_NONAME
+        with pytest.raises(socket.gaierror):
+            await known.addresses_of("store.test")
+
+
+async def test_closing_does_not_wait_for_a_name(url, names):
+    names.delay_s, link = None, link_to(named(url), "c")
+    async with aclosing(link.access.names), aclosing(StoreClient(link, timeout_s=1.0)) as client:
+        asking = asyncio.create_task(client.begin("read"))
+        await asyncio.sleep(0.01)
+    with pytest.raises(UnavailableError, match="the connection was closed"):
+        await asking
+
+
+async def test_a_reply_may_take_long_while_it_arrives():
+    async def answer(reader, writer):
+        await reader.readuntil(b"PING")
+        writer.write(b"+OK\r\n+PONG\r\n")
+        await reader.readuntil(b"GET")
+        for byte in b"$9\r\n123456789\r\n":
+            writer.write(bytes([byte]))
+            await asyncio.sleep(0.04)
+
+    async with answering(answer) as port:
+        link = link_to(f"redis://127.0.0.1:{port}", "c", timeout_s=0.3)
+        async with aclosing(await link.connect()) as line:
+            assert await line.ask("GET", "k") == "123456789"
+
+
+@pytest.mark.parametrize("round_trip_s", [0.045, 0.055, 0.07])
+async def test_a_lock_is_granted_although_connecting_uses_up_a_call(url, round_trip_s):
+    with distant_url(url, round_trip_s) as far:
+        lock = RedisLockServer(link_to(far, "c"), "c", ttl_s=1.0, is_store=True)
+
+        async def is_granted():
+            return (await lock.call(AcquireLock("m1", 1000))).granted
+
+        async with aclosing(lock):
+            await eventually(is_granted, interval_s=0)
+
+
+async def test_a_container_needs_two_requests_to_its_first_gate(url, monkeypatch):
+    requests, call = [], RedisStore.call
+
+    async def noted(store, request):
+        requests.append((store, type(request).__name__))
+        return await call(store, request)
+
+    monkeypatch.setattr(RedisStore, "call", noted)
+    async with container(url), container(url, installed="2.0") as node:
+        assert not node.is_active("2.0")
+        kinds = [kind for store, kind in requests if store is not requests[0][0]]
+    assert [kind for kind in kinds if kind != "Report"] == ["ReadRecord", "Admit"]
+
+
+@pytest.mark.parametrize("ephemeral", [False, True])
+async def test_a_start_ends_if_no_master_can_be_elected(url, tmp_path, ephemeral, caplog):
+    locks = tuple(f"unix://{tmp_path}/{name}" for name in "ab")
+    own = {} if ephemeral else {"ephemeral": False, "name": "a", "state_dir": str(tmp_path / "a")}
+    node = container(url, lock_servers=locks, lock_ttl_s=0.6, start_timeout_s=1.0, **own)
+    text = "no master can be elected: cannot connect"
+    async with asyncio.timeout(WAIT_S):
+        if ephemeral:
+            async with node:
+                assert text in caplog.text
+        else:
+            with pytest.raises(UnavailableError, match=text):
+                await node.__aenter__()
+
+
+@pytest.mark.trial
+async def test_a_start_still_waits_for_other_nodes(url):
+    settings = {"bootstrap_expect": 2, "lock_ttl_s": 1.0, "start_timeout_s": 1.0}
+    first = container(url, **settings)
+    starting = asyncio.create_task(first.__aenter__())
+    assert not (await asyncio.wait([starting], timeout=5.0))[0]
+    async with container(url, **settings):
+        await starting
+        await first.stop()
+
+
+async def doctor(url):
+    async with Visitor(url, "default") as visitor:
+        report = await visitor.operations.report()
+        findings = await visitor.operations.doctor()
+    assert report.live
+    assert not report.blockers
+    return [finding for finding in findings if finding.level != "ok"]
+
+
+@pytest.mark.trial
+@pytest.mark.parametrize(("round_trip_s", "ttl_s"), [(0.1, 3.0), (0.3, 3.0), (1.1, 10.0)])
+async def test_a_distant_cluster_upgrades(url, names, round_trip_s, ttl_s):
+    names.delay_s = 5.0
+    with distant_url(url, round_trip_s) as far:
+        node = container(named(far), lock_ttl_s=ttl_s, start_timeout_s=0)
+        notes = node.collection("notes")
+        notes.format("1.0")
+        async with asyncio.timeout(300), node:
+            await notes.put("k", 1)
+            node.installed_changed("2.0")
+            await until(lambda: str(node.status().record.data) == "2.0", 300)
+            assert not await doctor(named(far))
+            assert node.status().epoch == 1
+
+
+@pytest.mark.trial
+async def test_doctor_says_that_the_store_is_too_far(url):
+    async with container(url):
+        with distant_url(url, 0.45) as far:
+            (finding,) = await doctor(far)
+    assert "too far for a master to keep a lock of 3 s" in finding.text
+    assert "set lock_ttl_s = 5" in finding.hint
+
+
+@pytest.mark.trial
+async def test_a_command_finds_a_master_with_a_long_lock(url):
+    async with container(url, lock_ttl_s=45.0):
+        await asyncio.sleep(1.0)  # its first heartbeat has passed
+        assert not await doctor(url)
