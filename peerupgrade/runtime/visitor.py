@@ -14,12 +14,14 @@ from typing import Any
 from peerupgrade.adapters.redis.connect import REPLY_MAX_S
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.api.client import Client
 from peerupgrade.core.model.schemes import LIST, parse_scheme
 from peerupgrade.errors import NotFoundError, UnavailableError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.node import Node
-from peerupgrade.runtime.resources.connections import open_ports
+from peerupgrade.runtime.operators.store_offers import check_offers
+from peerupgrade.runtime.resources.connections import open_ports, store_links
 from peerupgrade.settings import Settings
 
 _HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is longer
@@ -68,7 +70,7 @@ class Visitor(Node):
             raise driver.failure or UnavailableError(membership.store_failure)
         if membership.view.record is None:
             raise NotFoundError(
-                f"the store has no cluster {self.settings.cluster!r}",
+                f"the store has no cluster {self.settings.cluster!r}{await self._flaws()}",
                 hint="give its name with --cluster, and check the URL",
             )
         self._internals.versions.scheme = parse_scheme(membership.view.record.scheme)
@@ -85,6 +87,12 @@ class Visitor(Node):
             async with aclosing(await self.operations.links[0].connect()) as line:
                 return max(0, int(await line.ask("PTTL", Keys(self.settings.cluster).lock))) / 1000
         return 0.0
+
+    async def _flaws(self) -> str:
+        """Say what the store lacks, which may be the reason why no cluster has formed there."""
+        link, *_ = store_links(self.settings, parse_store_url(self.settings.store))
+        findings = await check_offers(link, Keys(self.settings.cluster))
+        return "".join(f"; {finding.text}" for finding in findings if finding.level != "ok")
 
     def client(self) -> Client:
         """Return a client for this node's API."""

@@ -17,6 +17,7 @@ from peerupgrade.sim.way_back import WayBack
 from peerupgrade.sim.world import World
 
 HEAL_S = 60.0
+_ANONYMOUS_S = 20.0  # up to three raises wait for witnesses (R63)
 _ALONE_S = 8.0  # before operators help
 _HELP_EVERY_S = 4.0
 
@@ -128,7 +129,8 @@ def _converge(world: World) -> str:
     only after running twice as long as it did before the crash.
     """
     _end_faults(world)
-    deadline_s, sprung = world.agenda.now_s + HEAL_S, world.sprung.total()
+    heal_s = HEAL_S + (_ANONYMOUS_S if world.config.anonymous else 0.0)
+    deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
     extension_s = 2 * STEADY_S
     next_help_s = world.agenda.now_s + _ALONE_S
     while world.agenda.now_s < deadline_s:
@@ -140,7 +142,7 @@ def _converge(world: World) -> str:
         help_out(world)
         next_help_s += _HELP_EVERY_S
         if world.sprung.total() > sprung:
-            deadline_s, sprung = world.agenda.now_s + HEAL_S, world.sprung.total()
+            deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
         if world.agenda.now_s >= deadline_s and _has_crashed_program(world):
             deadline_s, extension_s = deadline_s + extension_s, 0.0
     for machine in world.machines.values():
@@ -150,7 +152,7 @@ def _converge(world: World) -> str:
     blockers = current_blockers(world)
     awaited = ", ".join(sorted({str(blocker.code) for blocker in blockers})) or "nothing named"
     reasons = "; ".join(blocker.evidence for blocker in blockers)
-    return f"L1, waiting for {awaited}: not converged after {HEAL_S:.0f} s. {reasons}".rstrip()
+    return f"L1, waiting for {awaited}: not converged after {heal_s:.0f} s. {reasons}".rstrip()
 
 
 def _has_crashed_program(world: World) -> bool:

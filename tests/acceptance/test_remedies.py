@@ -8,6 +8,7 @@ import asyncio
 import importlib
 import shutil
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 from redis.asyncio import Redis
@@ -23,7 +24,7 @@ from peerupgrade.core.reasons import every_code
 from tests.acceptance.walk import WALKED, walks
 from tests.core.builders import member, record, snapshot
 from tests.data.conftest import register_1, register_2
-from tests.support.operator_client import operator_client
+from tests.support.operator_client import operator_client, url_without
 from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
@@ -506,6 +507,15 @@ async def test_bake_time(walk):
     for node in walk.nodes.values():
         node.installed_changed("2.0")
     await walk.obey("bake_time", command="bake end")
+    await walk.data_is("2.0")
+
+
+@walks("anonymous_store")
+async def test_anonymous_store(walk, store):
+    walk.server = SimpleNamespace(url=await url_without(store.url, "info"))
+    await walk.form("a")
+    walk.nodes["a"].installed_changed("2.0")
+    await walk.blocked("anonymous_store", "", "wait")
     await walk.data_is("2.0")
 
 

@@ -23,6 +23,7 @@ def parse(arguments):
     parser.add_argument("--seed", default="", help="the plan is drawn from it [default: any]")
     parser.add_argument("--keep", type=Path, help="keep journals and logs in this new directory")
     parser.add_argument("--json", action="store_true", help="print the result for programs")
+    parser.add_argument("--anonymous", action="store_true", help="deny nodes INFO, CONFIG and WAIT")
     return parser.parse_args(arguments)
 
 
@@ -53,7 +54,7 @@ def main(arguments=None):
         directory = options.keep.absolute()
         directory.mkdir(parents=True)
     print(f"seed {seed}, in {directory}", file=sys.stderr, flush=True)
-    run = Run(directory, seed)
+    run = Run(directory, seed, anonymous=options.anonymous)
     verdict = asyncio.run(run_for(run, options.minutes))
     missing = [] if run.interrupted.is_set() else gaps(verdict, options.minutes * 60)
     if options.json:

@@ -33,7 +33,7 @@ end
 def connect(url, timeout_s):
     """A client that tries everything once, on one connection: WAIT is about the connection."""
     return Redis.from_url(
-        url,
+        url.replace("//node:", "//:"),  # the user of the nodes may lack WAIT
         decode_responses=True,
         single_connection_client=True,
         socket_timeout=timeout_s,

@@ -59,7 +59,8 @@ class Run:
         faults: whether there are any.
     """
 
-    def __init__(self, directory, seed, *, faults=True):
+    def __init__(self, directory, seed, *, faults=True, anonymous=False):
+        self._anonymous = anonymous
         self.directory = directory
         self._plan = Plan(seed)
         self._with_faults = faults
@@ -94,12 +95,16 @@ class Run:
     # --- set up and take down ---------------------------------------------------------------------
 
     async def _set_up(self, stack):
-        self._servers = await stack.enter_async_context(Servers(self.directory))
+        self._servers = await stack.enter_async_context(
+            Servers(self.directory, anonymous=self._anonymous)
+        )
         proxies = await self._servers.proxies(stack)
         self._operator = Operator(url_of(proxies[0]), CLUSTER, self._journal)
         stack.push_async_callback(self._operator.aclose)
         self._history = History(CLUSTER, self._journal)
         last, this = unpack(last_wheel(), self.directory / "last release"), Path.cwd()
+        if self._anonymous:
+            last = this  # no earlier release runs there
         self._places = []
         for number, (kind, settings) in enumerate(_PLACES, start=1):
             # One agent changes between both releases; the other one keeps the protocol level.

@@ -28,14 +28,16 @@ def address(server):
 
 
 def url_of(proxy):
-    return f"redis://:{PASSWORD}@127.0.0.1:{proxy.port}"
+    return f"redis://node:{PASSWORD}@127.0.0.1:{proxy.port}"
 
 
 class Server:
     """One server, and an administrator's connection that no proxy disturbs."""
 
-    def __init__(self, directory, binary):
+    def __init__(self, directory, binary, *, anonymous=False):
         extra = [f"masterauth {PASSWORD}", "repl-diskless-sync-delay 0"]
+        denied = " -info -config -wait" if anonymous else ""
+        extra.append(f"user node on >{PASSWORD} ~* &* +@all{denied}")
         if binary.name == "valkey" or binary.version >= (7,):
             extra.append("enable-debug-command yes")
         self.embedded = EmbeddedServer(
@@ -80,11 +82,11 @@ class Servers:
         locks: the two further lock servers.
     """
 
-    def __init__(self, directory):
+    def __init__(self, directory, *, anonymous=False):
         binary = find_server()
         self.binary = str(binary)
         names = ("store", "replica", "lock1", "lock2")
-        self._all = [Server(Path(directory) / name, binary) for name in names]
+        self._all = [Server(Path(directory) / name, binary, anonymous=anonymous) for name in names]
         self.store, self.replica, *self.locks = self._all
         self._store_proxies = []
         self._stack = AsyncExitStack()

@@ -9,8 +9,17 @@ import pytest_asyncio
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.contract.stage import staged
 from tests.support.servers import SERVERS, server_id
+from tests.support.shims import IS_ANONYMOUS, refusing, shim_scripts
 
 _names = (f"contract-{number}" for number in itertools.count())
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _restricted_servers():
+    with pytest.MonkeyPatch.context() as patch:
+        if IS_ANONYMOUS:
+            shim_scripts(patch, refusing("INFO"))
+        yield
 
 
 def _started(binary, tmp_path_factory):

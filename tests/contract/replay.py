@@ -7,12 +7,8 @@ broadcasts and the whole state must be equal after each one.
 Only the clock and the server's identity are replaced, by a few lines in front of each script.
 """
 
-import copy
-import functools
-import hashlib
 from dataclasses import dataclass
 
-from peerupgrade.adapters.redis.line import Line
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.replies import SeedsFound, Share
@@ -21,19 +17,17 @@ from peerupgrade.sim import redis_servers
 from peerupgrade.sim.seed_plan import draw_plan
 from peerupgrade.sim.seed_run import run_seed
 from tests.contract.stage import _for_a
+from tests.support.shims import shim_scripts
 from tests.support.values import replace
 
 _SETTING = "replay"  # the key with the time and the identity of the next request
-# One line, so that errors still name the right lines of the script.
-_SIMULATED = " ".join(f"""
-local server = redis
-local redis = setmetatable({{call = function(command, ...)
-  if command ~= 'TIME' and command ~= 'INFO' then return server.call(command, ...) end
-  local ms, process = unpack(server.call('HMGET', '{_SETTING}', 'now_ms', 'process'))
+_SIMULATED = f"""
+if command == 'TIME' or command == 'INFO' then
+  local ms, process = unpack(call('HMGET', '{_SETTING}', 'now_ms', 'process'))
   if command == 'TIME' then return {{math.floor(ms / 1000), ms % 1000 * 1000}} end
-  return 'role:master run_id:' .. process .. ' master_replid2:1 '
-end}}, {{__index = server}})
-""".split()) + " "  # fmt: skip
+  return process == 'anonymous' and '' or 'run_id:' .. process .. ' master_replid2:1 '
+end
+"""
 
 
 @dataclass
@@ -76,20 +70,15 @@ def simulate(seed, monkeypatch):
         events.append(Copied(state, copy_state(state)))
         return events[-1].copy
 
-    def named_as_by_redis(change):
-        def changed(server, *args, **kwargs):
-            change(server, *args, **kwargs)
-            server.identity = f"{server.process}:1"
-
-        return changed
+    def name_as_by_redis(server):
+        server.identity = server.ledger.identity if server.is_anonymous else f"{server.process}:1"
 
     server = redis_servers.SimStore
     keep = frozenset(one.number for one in draw_plan(seed, 5) if "partition" not in one.kind)
     with monkeypatch.context() as patch:
         patch.setattr(redis_servers, "execute", record)
         patch.setattr(StoreState, "copy", record_copy)
-        patch.setattr(server, "__init__", named_as_by_redis(server.__init__))
-        patch.setattr(server, "_new_process", named_as_by_redis(server._new_process))
+        patch.setattr(server, "_identify", name_as_by_redis)
         assert run_seed(seed, 5, partitions=1, keep=keep).problem == ""
     return _without_unused_copies(events)
 
@@ -109,18 +98,7 @@ def _without_unused_copies(events):
 
 def simulate_clock_and_identity(monkeypatch):
     """Let all scripts take the time and the server's identity from `Replay`."""
-    run = Line.run
-
-    @functools.cache
-    def simulated(script):
-        script = copy.copy(script)
-        script.source = _SIMULATED + script.source
-        script.sha = hashlib.sha1(script.source.encode()).hexdigest()
-        return script
-
-    monkeypatch.setattr(
-        Line, "run", lambda line, script, *rest: run(line, simulated(script), *rest)
-    )
+    shim_scripts(monkeypatch, _SIMULATED)
 
 
 class Replay:
@@ -148,7 +126,9 @@ class Replay:
 
     async def _serve(self, served):
         side, request = self.side, served.request
-        process = served.identity.partition(":")[0]
+        process, _, renamed_ms = served.identity.partition(":")
+        if process == "anonymous":  # receipts have tests of their own
+            await side.raw.hset(side.keys.receipts, "renamed_ms", renamed_ms)
         await side.raw.hset(_SETTING, mapping={"now_ms": served.now_ms, "process": process})
         if isinstance(request, requests.Claim):  # the lock has tests of its own
             await side.raw.set(side.keys.lock, served.lock_token)

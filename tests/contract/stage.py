@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import json
 import time
+from types import SimpleNamespace
 
 from msgspec import structs
 
@@ -37,6 +38,7 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.receipts import Receipts
 from peerupgrade.core.model.record import Downgrade
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.schemes import PEP440, parse_version
@@ -45,6 +47,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.reference_model.store import StoreState, execute, execute_lock
 from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
+from tests.support.shims import IS_ANONYMOUS
 from tests.support.values import field_names, is_value, replace
 
 SELF = "this server process"
@@ -130,6 +133,11 @@ class MemorySide:
         await self.listener.aclose()
 
 
+def count_stamps(store):
+    """Let a store count its stamps as the reference does; an anonymous one uses its clock."""
+    store._data._receipts = SimpleNamespace(are_issued=False)
+
+
 class RedisSide:
     """The adapters for a server."""
 
@@ -138,6 +146,7 @@ class RedisSide:
         self.url = url
         self.link = RedisLink(parse_store_url(url), timeout_s=5.0, slot_key=keys.record)
         self.store = RedisStore(self.link, name, timeout_s=5.0)
+        count_stamps(self.store)
         self.lock = RedisLockServer(self.link, name, ttl_s=3.0, is_store=True)
         self.lock._timeout_s = 5.0  # what it answers is tested here, not how soon
         self.listener = Listener(
@@ -168,6 +177,8 @@ class RedisSide:
         return record[:-1], members[:-1]
 
     async def identity(self):
+        if IS_ANONYMOUS:
+            return f"anonymous:{await self.raw.hget(self.keys.receipts, 'renamed_ms') or 0}"
         info = await self.raw.info()
         promotion = str(info["master_replid2"]).zfill(40)  # redis-py takes zeros for a number
         return f"{info['run_id']}:{promotion}"
@@ -181,6 +192,7 @@ class RedisSide:
     def forget(self):
         """Two records of the same generation, revision and epoch exist in these tests only."""
         self.store.known = None
+        self.store.receipts._receipts = Receipts()  # tests choose when the identity changes
 
     async def names(self):
         prefix = self.keys.record.removesuffix("record")

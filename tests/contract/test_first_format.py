@@ -16,6 +16,7 @@ from peerupgrade.errors import ServerRefusesError
 from tests.contract.stage import RedisSide
 from tests.releases.stored import restore
 from tests.support.releases import RELEASES
+from tests.support.shims import needs_identity
 
 pytestmark = pytest.mark.asyncio
 
@@ -83,6 +84,7 @@ async def test_it_is_refused_once_an_older_master_holds_the_lock(side):
     assert await side.raw.hgetall(side.keys.record) == before
 
 
+@needs_identity
 async def test_the_server_that_has_stored_it_is_recognised_under_its_new_name(side):
     # Only a promoted server needs the new name; any other is recognised by its process alone.
     port = (await side.raw.info())["tcp_port"]

@@ -15,6 +15,7 @@ from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.packets import Digest, Update
 from peerupgrade.runtime.resources.connections import store_links
 from peerupgrade.settings import Settings
+from tests.support.shims import needs_identity
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
@@ -94,6 +95,7 @@ async def test_an_address_that_is_found_late_is_registered(start, server, tmp_pa
         await eventually(is_registered)
 
 
+@needs_identity
 async def test_another_server_with_the_same_data_does_not_hand_out_the_key(start, server):
     original, _ = await start()
     await server.stop()

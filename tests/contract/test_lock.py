@@ -58,13 +58,13 @@ def patient(monkeypatch):
 
 @pytest.mark.asyncio
 async def test_a_server_that_evicts_keys_is_logged(tmp_path, binary, name, caplog):
-    extra = ["maxmemory 64mb", "maxmemory-policy volatile-lru"]
+    extra = ["maxmemory 64mb", "maxmemory-policy allkeys-lru"]
     async with (
         EmbeddedServer(tmp_path, binary=binary, extra_config=extra) as server,
         lock_of(server, name, is_store=True) as lock,
     ):
         await answered(lock, AcquireLock("m1", 1000))
-    assert "evicts keys when its memory is full (volatile-lru); set maxmemory-p" in caplog.text
+    assert "evicts keys when its memory is full (allkeys-lru); set maxmemory-p" in caplog.text
 
 
 @pytest.mark.parametrize("fsync", ["always", "everysec", "no log at all"])

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from peerupgrade.adapters.redis import data, first_format, gossip_key, lock, store
+from peerupgrade.adapters.redis import data, first_format, gossip_key, lock, requirements, store
 from peerupgrade.adapters.redis.scripts import Script
 from tests.contract.lua_branches import SOURCES, with_notes
 from tests.support.servers import SERVERS, server_id
@@ -27,7 +27,7 @@ def warnings_about(source):
 
 
 def all_scripts():
-    for module in (data, first_format, gossip_key, lock, store):
+    for module in (data, first_format, gossip_key, lock, requirements, store):
         for value in vars(module).values():
             values = value.values() if isinstance(value, dict) else [value]
             yield from (one for one in values if isinstance(one, Script))

@@ -50,6 +50,7 @@ from peerupgrade.core.model.record import ClusterRecord, Downgrade, Repartition
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.reference_model.store import StoreState, execute
 from tests.contract.conftest import SERVERS, server_id
+from tests.contract.stage import count_stamps
 from tests.support.operator_client import operator_client
 from tests.support.values import replace
 
@@ -77,6 +78,7 @@ class Partition:
         link = RedisLink(parse_store_url(url), timeout_s=5.0, slot_key=keys.record)
         self.servers = Servers()
         self.store = RedisStore(link, keys.cluster, timeout_s=5.0, servers=self.servers)
+        count_stamps(self.store)
         self.raw, self.record_key = operator_client(url), keys.record
         self.state, self.identity = StoreState(writers={}), ""
 

@@ -5,8 +5,6 @@ import json
 import pytest
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.adapters.redis import store
-from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.core.messages.replies import Attached, Audited, Conflict, Done, Refused
 from peerupgrade.core.messages.requests import (
     Audit,
@@ -19,7 +17,6 @@ from peerupgrade.core.messages.requests import (
     Write,
 )
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.errors import ConfigError
 from tests.contract.stage import (
     V1,
     V2,
@@ -34,6 +31,7 @@ from tests.contract.stage import (
     staged,
     told,
 )
+from tests.support.shims import needs_identity
 from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
@@ -121,22 +119,10 @@ async def test_no_stamp_of_a_lost_collection_is_used_again(server):
         assert second > lost + 90_000
 
 
+@needs_identity
 async def test_a_server_that_requires_a_replica_is_never_taken_for_one_without(server):
     async with server, staged(server, "rare") as stage:
         await stage.side.raw.config_set("min-replicas-to-write", 1)
         async with stage.side.store.client.use("read") as line:
             (_, _, replicas, _), _ = await stage.side.store._run(line, ReadRecord())
         assert replicas == 1
-
-
-async def test_a_server_that_does_not_name_its_process_is_refused(server, monkeypatch):
-    script = Script("_clock", "_server", "_prelude", "read")
-    script.source = (
-        "local server = redis local redis = setmetatable({call = function(command, ...)"
-        " return command == 'INFO' and 'role:master' or server.call(command, ...) end},"
-        f" {{__index = server}}) {script.source}"
-    )
-    monkeypatch.setitem(store._SCRIPTS, ReadRecord, script)
-    async with server, staged(server, "rare") as stage:
-        with pytest.raises(ConfigError, match="does not tell whether it has restarted"):
-            await stage.side.store.call(ReadRecord())

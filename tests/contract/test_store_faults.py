@@ -50,6 +50,7 @@ from tests.contract.test_lock import answered
 from tests.guide.blocks import blocks
 from tests.support.operator_client import operator_client
 from tests.support.replication import until_replicated
+from tests.support.shims import IS_ANONYMOUS, needs_identity
 from tests.support.store_link import link_to
 from tests.support.values import replace
 
@@ -98,6 +99,7 @@ def raise_to(version, everything):
 
 
 @pytest.mark.asyncio
+@needs_identity
 async def test_a_killed_server_is_not_trusted_when_it_is_back(tmp_path, binary, name):
     server = EmbeddedServer(tmp_path, binary=binary)
     async with server, store_of(server.url, name) as store:
@@ -170,7 +172,8 @@ async def test_many_at_once(tmp_path, binary, name):
         holds = [SetHold("ann", str(n)) for n in range(20)]
         replies = await asyncio.gather(*map(store.call, [*admits, *holds]))
         assert {type(reply) for reply in replies} == {Admitted, Done}
-        assert {r.incarnation for r in replies if isinstance(r, Admitted)} == set(range(1, 61))
+        incarnations = {r.incarnation for r in replies if isinstance(r, Admitted)}
+        assert len(incarnations) == 60 if IS_ANONYMOUS else incarnations == set(range(1, 61))
         assert (await store.call(ReadRecord())).record.revision == 21
         assert len(await store.history(5)) == 5
 
@@ -316,7 +319,7 @@ def stopped(server):
 async def test_promises_are_durable_once_a_replica_has_them(tmp_path, binary, name):
     async with (
         replicated(tmp_path, binary) as (primary, replica),
-        store_of(primary.url, name, wait_ms=WAIT_MS) as store,
+        store_of(primary.url, name, wait_ms=WAIT_MS, min_replicas=int(IS_ANONYMOUS)) as store,
     ):
         commit, claimed = await become_master(primary.url, name, store)
         assert claimed.durable
@@ -359,6 +362,7 @@ async def test_without_replicas_nothing_is_durable_that_needs_them(tmp_path, bin
 
 
 @pytest.mark.asyncio
+@needs_identity
 async def test_a_promoted_replica_is_not_trusted(tmp_path, binary, name):
     async with replicated(tmp_path, binary) as (primary, replica):
         async with store_of(primary.url, name) as store:
@@ -403,6 +407,7 @@ async def test_the_first_replica_that_attaches_raises_no_doubts(tmp_path, binary
 
 
 @pytest.mark.asyncio
+@needs_identity
 async def test_a_server_that_followed_another_is_not_trusted(tmp_path, binary, name):
     """The process is the same one, and so is the record; only its last promotion tells."""
 

@@ -197,7 +197,7 @@ async def test_the_doctor_warns_of_another_number_of_partitions(raw, tmp_path):
     assert found.text == "the setting partitions is 4, but the shared data has 1"
 
 
-@pytest.mark.parametrize("command", ["XADD", "INFO", "EVALSHA", "SETRANGE"])
+@pytest.mark.parametrize("command", ["XADD", "HGETALL", "EVALSHA", "SETRANGE"])
 @pytest.mark.parametrize("binary", available_servers(), ids=lambda one: one.name)
 async def test_a_command_that_the_server_does_not_know_is_named(command, binary, tmp_path):
     extra = [f'rename-command {command} ""']
@@ -211,6 +211,7 @@ async def test_a_command_that_the_server_does_not_know_is_named(command, binary,
                 with pytest.raises(peerupgrade.ConfigError) as refused:
                     await store.call(Init("g", 1, 0))
                 said = str(refused.value)
-            assert f"does not know the command {command}" in said
+            lacks = "does not let scripts run" if command == "XADD" else "does not know the command"
+            assert f"{lacks} {command}" in said
         finally:
             await store.aclose()

@@ -7,6 +7,13 @@ from tests.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R62", "an anonymous store ignores receipts", "False"),
+    Mutant("R62 time", "later writes hide a loss", "receipt.number > self.number"),
+    Mutant("R62 kept", "a receipt replaces one that was never shown", "[]"),
+    Mutant("R62 twice", "the loss of a new identity goes unnoticed", "False"),
+    Mutant("R63", "a raise does not wait for forgotten members", "False"),
+    Mutant("R63 lease", "a raise does not wait for forgotten leases", "[]"),
+    Mutant("R30 anonymous", "an epoch that was lost unnoticed is given again", "False"),
     Mutant("R55 store", "only gossip is asked who is alive", "False"),
     Mutant("R55 gossip", "a check-in does not clear a member", "member.id in evidence.lost_at_ms"),
     Mutant(

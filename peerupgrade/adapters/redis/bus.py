@@ -19,6 +19,7 @@ from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.record import ClusterRecord
@@ -44,6 +45,7 @@ class RedisBus:
         known: Returns the node's copy of the cluster's state, to which broadcast changes are
             applied. Without a copy, the receiver is told to read the store instead.
         heard: Is called with each cluster state that is broadcast, before the message is passed on.
+        receipts: Keeps the receipts in the broadcasts of an anonymous store.
 
     Attributes:
         failure: Why changes of the cluster's state are not being received now; None if they are.
@@ -59,12 +61,13 @@ class RedisBus:
         ping_s: float = 1.5,
         known: Callable[[], ClusterRecord | None] = lambda: None,
         heard: Callable[[ClusterRecord], None] = lambda _record: None,
+        receipts: RedisReceipts | None = None,
     ) -> None:
         self._client = client
         self._node_id = node_id
         self._keys = Keys(cluster)
         self._ping_s = ping_s
-        self._known, self._heard = known, heard
+        self._known, self._heard, self._receipts = known, heard, receipts
         self.failure: Failed | None = None
         self.read: ReadBroadcast = read_broadcast
         self._failed_at_s = 0.0  # by the clock of the event loop
@@ -115,6 +118,8 @@ class RedisBus:
         """
 
         def receive_text(text: str) -> None:
+            if self._receipts is not None:
+                self._receipts.hear(text)
             message = self.read(text, self._known())
             if isinstance(message, RecordChanged):
                 self._heard(message.record)

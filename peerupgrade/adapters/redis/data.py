@@ -21,10 +21,9 @@ read if the last ones were large.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -33,6 +32,8 @@ from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Arg, Line
+from peerupgrade.adapters.redis.preflight import read_info
+from peerupgrade.adapters.redis.receipts import IDENTIFY, RedisReceipts
 from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.core.messages.replies import (
@@ -51,6 +52,7 @@ from peerupgrade.core.messages.replies import (
 )
 from peerupgrade.core.messages.requests import (
     Convert,
+    DocumentRequest,
     Fetch,
     Import,
     Origin,
@@ -60,6 +62,7 @@ from peerupgrade.core.messages.requests import (
     StoredDocument,
     Write,
 )
+from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.errors import DataError
 
 _WRITE = Script("_clock", "_data", "write")
@@ -77,10 +80,7 @@ _LANES = 4
 _PAGE_BYTES, _FIRST_PAGE = 2_000_000, 50
 _DOCUMENTS = 2  # the position of the documents' hash among the keys of `write.lua`
 _START, _OF = "0", "-"  # a cursor is the start, or a number and the process that it belongs to
-_RUN_ID = re.compile(r"run_id:(\w+)")
-
-
-DocumentRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
+_ANY_PROCESS = "anonymous"  # see `write.lua`
 
 
 @dataclass(slots=True)
@@ -109,6 +109,7 @@ class RedisData:
         timeout_s: The limit for each reply.
         replicas: How many replicas must confirm the documents that are moved here from another
             server.
+        receipts: Tells whether the store is anonymous.
         is_partition: Whether the shared data is split across servers, and this object handles only
             one part of it.
     """
@@ -120,6 +121,7 @@ class RedisData:
         *,
         timeout_s: float,
         replicas: Replicas,
+        receipts: RedisReceipts,
         is_partition: bool = False,
     ) -> None:
         self._keys = Keys(cluster)
@@ -128,6 +130,7 @@ class RedisData:
         self._lanes = [connect(timeout_s=timeout_s, binary=True) for _ in range(lanes)]
         self._replicas = replicas
         self._copier = connect(timeout_s=timeout_s + replicas.wait_ms / 1000, binary=True)
+        self._receipts = receipts
         self._clock = _StoreClock()
         self._key_names: dict[str, tuple[bytes, ...]] = {}  # bytes are packed faster than text
         self._processes = WeakKeyDictionary[Line, str]()
@@ -217,13 +220,16 @@ class RedisData:
     async def _process_of(self, line: Line) -> str:
         """Return the `run_id` of the connected Redis server, which changes with each restart."""
         if line not in self._processes:
-            run_id = _RUN_ID.search((await line.ask(b"INFO", b"server")).decode())
-            assert run_id is not None  # scripts need it, too
-            self._processes[line] = run_id[1]
+            info = await read_info(line.begin(b"INFO", b"server"))
+            self._processes[line] = info.get("run_id") or _ANY_PROCESS
         return self._processes[line]
 
     async def _write(self, line: Line, request: Write) -> DataReply:
-        process = await self._process_of(line)
+        if self._receipts.are_issued is None:
+            (identity,) = await line.run(IDENTIFY, [self._keys.record])
+            self._receipts.are_issued = is_anonymous(identity.decode())
+        # The server behind an open connection to an anonymous store can change.
+        process = _ANY_PROCESS if self._receipts.are_issued else await self._process_of(line)
         origin = (*_origin(request.origin), str(request.layout), request.collection, process)
         args: list[Arg] = [" ".join(origin)]
         for change in request.changes:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from contextlib import aclosing, suppress
 from typing import TypeVar
 
+from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError
 from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl
@@ -39,14 +41,7 @@ async def dial(
         ReplyError: The server refuses the connection.
         OSError, ProtocolError: No connection could be made.
     """
-    loop = asyncio.get_running_loop()
-    if address is None:
-        async with asyncio.timeout(line.timeout_s):
-            await loop.create_unix_connection(lambda: line, url.path)
-    else:
-        tls = _tls_of(url) if url.tls else None
-        transport = await _connect(line, address, names, tls)
-        _detect_dead_peer(transport.get_extra_info("socket"))
+    await _open(line, url, address, names)
     commands: list[tuple[str | int, ...]] = [("HELLO", 3), ("PING",)]
     if db:
         commands.insert(0, ("SELECT", db))
@@ -56,10 +51,48 @@ async def dial(
     try:
         for reply in line.begin_all(*commands):
             await reply
-    except BaseException:
+    except BaseException as error:
         await line.aclose()
+        if isinstance(error, ConnectionResetError) and await _hangs_up_on_hello(
+            Line(line.timeout_s), url, address, names
+        ):
+            raise ConfigError(
+                f"{url} cannot be the store, because it answers PING but closes the connection on"
+                " HELLO 3, as twemproxy does",
+                hint="give the URL of a server behind that proxy",
+            ) from error
         raise
     return line
+
+
+async def _hangs_up_on_hello(
+    line: Line, url: StoreUrl, address: Address | None, names: HostNames
+) -> bool:
+    """Tell a proxy that lacks HELLO from a server that is down, by one command after the other."""
+    with suppress(*CONNECTION_ERRORS):
+        await _open(line, url, address, names)
+        async with aclosing(line):
+            try:
+                await line.ask("PING")
+            except ReplyError as error:
+                if error.code != "NOAUTH":
+                    raise
+            try:
+                await line.ask("HELLO", 3)
+            except ConnectionResetError:
+                return True
+    return False
+
+
+async def _open(line: Line, url: StoreUrl, address: Address | None, names: HostNames) -> None:
+    loop = asyncio.get_running_loop()
+    if address is None:
+        async with asyncio.timeout(line.timeout_s):
+            await loop.create_unix_connection(lambda: line, url.path)
+    else:
+        tls = _tls_of(url) if url.tls else None
+        transport = await _connect(line, address, names, tls)
+        _detect_dead_peer(transport.get_extra_info("socket"))
 
 
 async def _connect(

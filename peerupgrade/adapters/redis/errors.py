@@ -15,6 +15,13 @@ from peerupgrade.errors import ConfigError, PeerUpgradeError, ServerRefusesError
 _ELSEWHERE = re.compile(
     r"\b(READONLY|MASTERDOWN|NOREPLICAS|CLUSTERDOWN|MOVED)\b|WAIT cannot be used with replica"
 )
+# Older servers put the code of a command that failed in a script into the middle of the text.
+_CODES = re.compile(r"(?:^-?|: -)([A-Z]+)\b")
+_LACKS_COMMAND = re.compile(
+    r"unknown (\w+ )?command|unsupported|not (allowed|supported|available)|disabled"
+    r"|(no permissions to|can't) run",
+    re.IGNORECASE,
+)
 
 
 class ReplyError(Exception):
@@ -29,6 +36,13 @@ class ReplyError(Exception):
     def may_be_elsewhere(self) -> bool:
         """True if the error suggests that the primary has changed, so reconnecting can help."""
         return _ELSEWHERE.search(str(self)) is not None
+
+    @property
+    def lacks_command(self) -> bool:
+        """True if the server does not have the command, or does not let this user run it."""
+        # A server that is full or cannot save uses the same words for a passing refusal.
+        has_other_cause = _BY_CODE.keys() & set(_CODES.findall(str(self))) - {"NOPERM"}
+        return not has_other_cause and _LACKS_COMMAND.search(str(self)) is not None
 
     @property
     def lacks_replicas(self) -> bool:
@@ -94,6 +108,11 @@ _BY_CODE: Mapping[str, _Meaning] = {
         "add it to the URL, between a colon and an @ before the host",
     ),
     "NOPERM": _NO_PERMISSION,
+    "NOPROTO": _Meaning(
+        ConfigError,
+        "does not speak version 3 of the protocol (RESP3)",
+        "turn RESP3 on in the settings of the database, or choose another server",
+    ),
     "DENIED": _Meaning(
         ConfigError,
         "accepts only connections from its own machine (protected mode)",
@@ -154,10 +173,10 @@ _BY_TEXT: Mapping[str, _Meaning] = {
     "unknown command": _NO_COMMAND,
     "unknown subcommand": _NO_COMMAND,
     "unknown redis command": _NO_COMMAND,
-    "no run_id or master_replid2": _Meaning(
+    "undeclared key": _Meaning(
         ConfigError,
-        "does not tell whether it has restarted, so lost writes would not be noticed",
-        "use a Redis or Valkey server; some compatible ones cannot be the store",
+        "does not let scripts use keys that they have not declared",
+        "start Dragonfly with --default_lua_flags=allow-undeclared-keys",
     ),
     "not allowed from script": _Meaning(
         ConfigError,
@@ -185,7 +204,8 @@ _BY_TEXT: Mapping[str, _Meaning] = {
 _SLOW = _Meaning(
     UnavailableError,
     "did not answer in time",
-    "check whether the server hangs or the network drops packets, then try again",
+    "check whether the server hangs or the network drops packets, then try again; a distant"
+    " store needs a longer lock_ttl_s",
 )
 _NO_CERTIFICATE = _Meaning(
     ConfigError,
@@ -321,8 +341,7 @@ def _certificate(error: ssl.SSLCertVerificationError) -> _Meaning:
 
 
 def _by_reply(text: str, url: StoreUrl) -> _Meaning | None:
-    # Older servers put the code of a command that failed in a script into the middle of the text.
-    for code in re.findall(r"(?:^|: -)([A-Z]+)\b", text):
+    for code in _CODES.findall(text):
         if code == "MOVED" and url.kind == "cluster":
             return _MOVED_CLUSTER
         if code in _BY_CODE:

@@ -19,6 +19,7 @@ from contextlib import suppress
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.wire.frames import Frames
@@ -27,7 +28,7 @@ from peerupgrade.wording.secrecy import keep_secret
 
 _log = logging.getLogger(__name__)
 
-_SCRIPT = Script("_clock", "_server", "gossip_key")
+_SCRIPT = Script("_clock", "_server", "_receipts", "gossip_key")
 _LOOK_S = 0.5  # between two checks for a new connection
 _PAUSE_S = 5.0  # after each request, so that strangers' packets cannot flood the store
 
@@ -62,9 +63,12 @@ class StoredKey:
     async def agree(self) -> None:
         """Offer this node's key, and take that of the store. After a failure, keep the key."""
         names = self._keys.record, self._keys.gossip_key
+        receipts = RedisReceipts(self._client.url)
         try:
             async with self._client.use("read the gossip key") as line:
-                (text,) = await line.run(_SCRIPT, names, self._key.to_text())
+                (text,) = await receipts.run(
+                    line, _SCRIPT, names, self._key.to_text(), writes=False
+                )
             key = Key.from_text(text)
         except PeerUpgradeError as error:
             if not self._has_warned:

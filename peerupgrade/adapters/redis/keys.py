@@ -87,6 +87,11 @@ class Keys:
         return self._named("gossip-key")
 
     @property
+    def receipts(self) -> str:
+        """The key of the hash in which an anonymous store notes its latest writes."""
+        return self._named("receipts")
+
+    @property
     def probe(self) -> str:
         """The key that is used to test whether the server accepts writes."""
         return self._named("probe")
@@ -98,6 +103,7 @@ class Keys:
         return {
             **dict.fromkeys(hashes, "hash"),
             self.gossip_key: "hash",
+            self.receipts: "hash",
             self.history: "stream",
             self.collections: "set",
             self.lock: "string",

@@ -197,9 +197,10 @@ def _wait_before_voting_s(facts: ServerFacts, ttl_s: float) -> float:
 
     The server may have forgotten a lock that it granted before the restart, which must expire
     first. `ttl_s` is the duration of a lock. The result is 0 if the server has run for long enough,
-    or saves every write on disk at once.
+    or saves every write on disk at once. It is also 0 if the server hides its uptime: waiting on
+    every new connection would delay each election, and the store fences a second master (R1).
     """
-    if facts.appendonly and facts.appendfsync == "always":
+    if facts.uptime_s is None or (facts.appendonly and facts.appendfsync == "always"):
         return 0.0
     return max(0.0, ttl_s + _UPTIME_ERROR_S - facts.uptime_s)
 

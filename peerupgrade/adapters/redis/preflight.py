@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Literal
 
@@ -10,6 +11,8 @@ from peerupgrade.adapters.redis.errors import ReplyError
 from peerupgrade.adapters.redis.line import Line
 
 OLDEST_VERSION = (6, 2)
+# These have versions of their own, and their `redis_version` says little about what they offer.
+_OTHER_PRODUCTS = ("valkey", "kvrocks", "dragonfly", "upstash")
 _COUNTS_REPLICAS = (6, 2, 7)
 
 
@@ -17,22 +20,24 @@ _COUNTS_REPLICAS = (6, 2, 7)
 class ServerFacts:
     """The version, role and configuration that a Redis or Valkey server reports about itself.
 
+    Hosted servers keep some of these facts to themselves, which are then empty, 0 or None.
+
     Attributes:
         appendfsync: The setting of that name; empty if the server does not allow CONFIG.
         needs_replicas: Whether `min-replicas-to-write` is set.
         connections_max: The setting `maxclients`; 0 if the server does not report it.
     """
 
-    product: Literal["redis", "valkey"]
+    product: str
     version: tuple[int, ...]
     run_id: str
     role: Literal["primary", "replica"]
     connected_replicas: int
     maxmemory_bytes: int
     maxmemory_policy: str
-    appendonly: bool
+    appendonly: bool | None
     appendfsync: str
-    uptime_s: int
+    uptime_s: int | None
     needs_replicas: bool = False
     connections_max: int = 0
 
@@ -51,32 +56,44 @@ async def preflight(line: Line) -> ServerFacts:
 
     Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
     """
-    text: str = await line.ask("INFO")
-    info = dict(entry.split(":", 1) for entry in text.splitlines() if ":" in entry)
-    valkey_version = info.get("valkey_version")
-    version = valkey_version or info["redis_version"]
+    about, config = line.begin_all(("INFO",), ("CONFIG", "GET", "appendfsync"))
+    info = await read_info(about)
+    product = next((name for name in _OTHER_PRODUCTS if f"{name}_version" in info), "redis")
+    version = info.get(f"{product}_version", "").removeprefix("df-")
     return ServerFacts(
-        product="valkey" if valkey_version else "redis",
+        product=product,
         version=tuple(int(part) for part in re.findall(r"\d+", version.partition("-")[0])),
         run_id=info.get("run_id", ""),
-        role="replica" if info.get("role") == "slave" else "primary",
+        role="replica" if info.get("role") in ("slave", "replica") else "primary",
         connected_replicas=int(info.get("connected_slaves", 0)),
         maxmemory_bytes=int(info.get("maxmemory", 0)),
         maxmemory_policy=info.get("maxmemory_policy", ""),
-        appendonly=info.get("aof_enabled") == "1",
-        appendfsync=await _appendfsync(line),
-        uptime_s=int(info.get("uptime_in_seconds", 0)),
+        appendonly=info["aof_enabled"] == "1" if "aof_enabled" in info else None,
+        appendfsync=await _appendfsync(config),
+        uptime_s=int(info["uptime_in_seconds"]) if "uptime_in_seconds" in info else None,
         needs_replicas="min_slaves_good_slaves" in info,
         connections_max=int(info.get("maxclients", 0)),
     )
 
 
-async def _appendfsync(line: Line) -> str:
+async def read_info(reply: Awaitable[str | bytes]) -> dict[str, str]:
+    """Return the fields in the reply to INFO; there are none if the server lacks that command."""
     try:
-        config: dict[str, str] = await line.ask("CONFIG", "GET", "appendfsync")
+        answer = await reply
+    except ReplyError as error:
+        if not error.lacks_command:
+            raise
+        return {}
+    text = answer.decode(errors="replace") if isinstance(answer, bytes) else answer
+    return dict(entry.split(":", 1) for entry in text.splitlines() if ":" in entry)
+
+
+async def _appendfsync(reply: Awaitable[dict[str, str] | list[str]]) -> str:
+    try:
+        config = await reply
     except ReplyError:  # managed servers often forbid CONFIG
         return ""
-    return config.get("appendfsync", "")
+    return config.get("appendfsync", "") if isinstance(config, dict) else ""
 
 
 def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
@@ -94,7 +111,9 @@ def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
                 "use 6.2.7 or newer",
             )
         )
-    if facts.maxmemory_bytes > 0 and facts.maxmemory_policy != "noeviction":
+    # Of the cluster's keys, only the master's lock expires, and its loss just causes an election.
+    spares_data = facts.maxmemory_policy.partition("-")[0] in ("", "noeviction", "volatile")
+    if facts.maxmemory_bytes > 0 and not spares_data:
         losses.append(
             ServerProblem(
                 "error",
@@ -108,7 +127,7 @@ def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
 def problems(facts: ServerFacts) -> list[ServerProblem]:
     """List everything that makes a server unsuitable, or less safe, as a cluster's store."""
     flaws: list[ServerProblem] = []
-    if facts.version < OLDEST_VERSION:
+    if facts.product == "redis" and facts.version and facts.version < OLDEST_VERSION:
         version = ".".join(map(str, facts.version))
         flaws.append(
             ServerProblem("error", f"the server is {facts.product} {version}", "use 6.2 or newer")
@@ -122,7 +141,7 @@ def problems(facts: ServerFacts) -> list[ServerProblem]:
             )
         )
     flaws += silent_losses(facts)
-    if not facts.appendonly:
+    if facts.appendonly is False:
         flaws.append(
             ServerProblem(
                 "warning",

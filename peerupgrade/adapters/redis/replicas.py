@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 from dataclasses import dataclass
 
+from peerupgrade.adapters.redis.errors import ReplyError
 from peerupgrade.adapters.redis.line import Line
+from peerupgrade.errors import ConfigError
+
+_log = logging.getLogger("peerupgrade")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Replicas:
     """How many replicas must confirm a write, and how long that may take.
 
@@ -15,15 +20,33 @@ class Replicas:
         least: The number of replicas that must confirm. The value 0 means one replica if any is
             connected, and otherwise none.
         wait_ms: The time that they have to confirm.
+        lacks_wait: Whether the server has refused the command WAIT.
     """
 
     least: int = 0
     wait_ms: int = 500
+    lacks_wait: bool = False
 
     def needed_of(self, connected: int) -> int:
         """Return how many replicas must confirm a write, given how many are connected."""
         return self.least or min(1, connected)
 
     async def confirm(self, line: Line, needed: int) -> int:
-        """Wait for `needed` replicas to get this connection's writes; return how many have them."""
-        return int(await line.ask(b"WAIT", needed, self.wait_ms)) if needed else 0
+        """Wait for `needed` replicas to get this connection's writes; return how many have them.
+
+        A server without WAIT counts as one without replicas, unless `least` demands some.
+        """
+        try:
+            return int(await line.ask(b"WAIT", needed, self.wait_ms)) if needed else 0
+        except ReplyError as error:
+            if not error.lacks_command:
+                raise
+            if self.least:
+                raise ConfigError(
+                    "the store refuses WAIT, so no replica can confirm what was written",
+                    hint="allow that command, or remove the setting min_replicas",
+                ) from error
+            if not self.lacks_wait:
+                _log.warning("The store refuses WAIT, so a failover can lose the latest decisions.")
+            self.lacks_wait = True
+            return needed

@@ -24,12 +24,14 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.connect import RedisLink
-from peerupgrade.adapters.redis.data import DocumentRequest, RedisData
-from peerupgrade.adapters.redis.errors import MovingError
+from peerupgrade.adapters.redis.data import RedisData
+from peerupgrade.adapters.redis.errors import MovingError, ReplyError
 from peerupgrade.adapters.redis.first_format import convert_first_format
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.redis.replicas import Replicas
+from peerupgrade.adapters.redis.requirements import require_commands
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.servers import PartitionClient, Servers
 from peerupgrade.core.data.partition_requests import latest_placing
@@ -59,7 +61,9 @@ from peerupgrade.core.messages.requests import (
     Audit,
     Claim,
     Commit,
+    ControlRead,
     ControlRequest,
+    DocumentRequest,
     Exclude,
     Fence,
     FindSeeds,
@@ -130,12 +134,12 @@ _PARTS: Mapping[type[Request], tuple[str, ...]] = {
     Leave: ("_crashes",),
     Exclude: ("_crashes",),
 }
+_FIRST = ("_clock", "_server", "_receipts")
 _SCRIPTS = {
-    kind: Script("_clock", "_server", "_prelude", *_PARTS.get(kind, ()), name)
-    for kind, name in _NAMES.items()
-} | {Report: Script("_clock", "_server", "_few", "_prelude", "report")}
+    kind: Script(*_FIRST, "_prelude", *_PARTS.get(kind, ()), name) for kind, name in _NAMES.items()
+} | {Report: Script(*_FIRST, "_few", "_prelude", "report")}
 _IN_PARTITION: Mapping[type[Request], Script] = {
-    kind: Script("_clock", "_server", "_prelude", "_data", "_partition", _NAMES[kind])
+    kind: Script(*_FIRST, "_prelude", "_data", "_partition", _NAMES[kind])
     for kind in (Audit, ReadSnapshot)
 }
 _PLAIN: Mapping[str, Callable[[View], Reply]] = {
@@ -182,6 +186,7 @@ class RedisStore:
     Attributes:
         client: The connection for broadcasts, and for requests about the cluster that do not wait
             for replicas.
+        receipts: What this process remembers of the writes of an anonymous store.
         known: The cluster's state as it was last read or broadcast.
         newest: The cluster state with the latest information on where shared data is stored; None
             before the first reply.
@@ -216,11 +221,13 @@ class RedisStore:
         self._reader = connect(timeout_s=timeout_s)
         self._writing = asyncio.Lock()
         self._is_partition = servers is not None
+        self.receipts = RedisReceipts(None if self._is_partition else link.url)
         self._data = RedisData(
             connect,
             cluster,
             timeout_s=timeout_s,
             replicas=self._replicas,
+            receipts=self.receipts,
             is_partition=self._is_partition,
         )
         self.known: ClusterRecord | None = None
@@ -358,12 +365,18 @@ class RedisStore:
         ask = msgspec.json.encode(_arguments(request, known))
         mark = "" if known is None else mark_of(known)
         args = (self._record_channel, self._members_channel, ask, mark)
-        answer = await line.run(script, names, *args)
+        writes = not isinstance(request, ControlRead)
+        try:
+            answer = await self.receipts.run(line, script, names, *args, writes=writes)
+        except ReplyError as error:
+            if error.lacks_command:
+                await require_commands(line, self.client.url, keys)
+            raise
         if answer == ["first_format"]:
             if not self._converts:
                 raise DataError("an older release has stored the cluster", hint="start a node")
             await convert_first_format(line, keys)
-            answer = await line.run(script, names, *args)
+            answer = await self.receipts.run(line, script, names, *args, writes=writes)
         return answer, known
 
     def _read(self, raw: Sequence[Any], known: ClusterRecord | None) -> Reply:

@@ -20,5 +20,6 @@ def witnesses_heard_at_ms(snapshot: Snapshot) -> int:
     if record is None or not record.is_raising or not is_anonymous(snapshot.identity):
         return 0
     # As in a quarantine, a node that is cut off has suspended itself when its lease has ended.
+    # mutant: R63 lease
     leases_ms = [member.lease_ms for member in snapshot.members.values() if not member.ephemeral]
     return record.floor_at_ms + max([_HEARD_WITHIN_MS, *leases_ms])

@@ -27,6 +27,7 @@ from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.ports import Store
 from peerupgrade.runtime.operators.failing_commands import read_failing_commands
 from peerupgrade.runtime.operators.receivers import read_refusals
+from peerupgrade.runtime.operators.store_offers import check_offers
 from peerupgrade.wording.sentences import counted
 
 _SKEW_S_MAX = 5.0
@@ -46,6 +47,8 @@ async def examine(
     """
     keys = Keys(cluster)
     findings = await _check_server("store", links[0], keys)
+    if all(finding.level != "error" for finding in findings):
+        findings += await check_offers(links[0], keys)
     is_usable = all(finding.level != "error" for finding in findings)
     for number, link in enumerate(links[1:], 1):
         findings += await _check_server(f"lock server {number}", link, keys)
@@ -137,7 +140,8 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
             async with aclosing(await link.connect()) as line:
                 facts = await preflight(line)
                 version = ".".join(str(number) for number in facts.version)
-                text = f"{facts.product} {version} answers at {link.url.redacted}"
+                server = f"{facts.product} {version}" if version else "a server"
+                text = f"{server} answers at {link.url.redacted}"
                 findings.append(Finding("ok", subject, text))
                 findings += [Finding(p.level, subject, p.text, p.hint) for p in problems(facts)]
                 findings += await _check_keys(subject, line, keys)

@@ -341,6 +341,7 @@ async def open_ports(
             ping_s=ping_s,
             known=lambda: own.known,
             heard=own.learn,
+            receipts=own.receipts,
         )
         transport = await stack.enter_async_context(gossip_link(settings, own.client))
         try:

@@ -3,7 +3,7 @@
 --
 -- KEYS: record, members, excluded, history, lock.
 -- ARGV: channel of the record, channel of the members, request as JSON, mark of the record that the
--- caller knows.
+-- caller knows, and that of _receipts.
 -- All fields are text; a missing version, hold and the like is ''. Versions are compared by
 -- their keys, strings of digits that sort like the versions. Names with '_' in the record's hash
 -- belong to the store and are not part of the record.
@@ -12,7 +12,7 @@ local RECORD_CHANNEL, MEMBERS_CHANNEL, request = ARGV[1], ARGV[2], cjson.decode(
 local KNOWN = ARGV[4]
 local UNDERSCORE = string.byte('_')
 local NUMBER_GAP = 1000
-local HISTORY_MAX = 10000 -- approximate number of entries
+local HISTORY_MAX = 10000 -- entries; the limit is exact, because Kvrocks has no approximate one
 local ROUTINE_MAX = 500
 
 local function read_record()
@@ -53,18 +53,24 @@ local function is_known()
   return record and record.identity == identity and KNOWN == mark()
 end
 
+local identity_with_receipt = receipt and identity .. ' ' .. receipt or identity
+
 -- Builds a reply. It contains the current record, or '' if the caller already has that record.
 local function reply(status, ...)
-  return {status, identity, replicas, is_known() and '' or redis.call('HGETALL', RECORD), ...}
+  return {status, identity_with_receipt, replicas, is_known() and '' or redis.call('HGETALL', RECORD), ...}
 end
 
 local function refused(rule, other, tombstone)
   return reply('refused', rule, other or '', tombstone or '')
 end
 
+local function publish_json(channel, json)
+  redis.call('PUBLISH', channel, receipt and '{"receipt":"' .. receipt .. '",' .. string.sub(json, 2) or json)
+end
+
 local function publish(channel, message)
   message = cjson.encode(message)
-  redis.call('PUBLISH', channel, message)
+  publish_json(channel, message)
   return message
 end
 
@@ -88,6 +94,11 @@ local function skip_forgotten_numbers(known)
   return text(age_ms > tonumber(known) and age_ms or known + NUMBER_GAP)
 end
 
+-- Returns the next epoch or incarnation. An anonymous store may have lost later ones without knowing it.
+local function next_number(known)
+  return math.max(known + 1, is_anonymous and now_ms - record.created_at_ms or 0)
+end
+
 -- A script sets this if its entry in the history is routine, as when a container comes or goes. Such entries
 -- displace only each other, so that they never push out raises and the commands of operators.
 local is_routine = false
@@ -109,7 +120,7 @@ end
 
 -- Adds an entry to the history. `before` is the previous acting version.
 local function add_history(kind, by, inputs, before)
-  redis.call('XADD', HISTORY, 'MAXLEN', '~', HISTORY_MAX, '*',
+  redis.call('XADD', HISTORY, 'MAXLEN', HISTORY_MAX, '*',
     'at_ms', text(now_ms), 'kind', kind, 'by', by, 'epoch', record.epoch,
     'revision', record.revision, 'before', before, 'after', record.acting, 'inputs', inputs,
     unpack(is_routine and {'routine', '1'} or {}))
@@ -133,8 +144,8 @@ local function write(changes, kind, by, inputs, rollout)
     end
     record[name] = value
   end
+  add_history(kind, by, inputs, before) -- first, so that a server without streams gets no record
   put(rollout and message.fields or changes) -- a commit always changes the revision
-  add_history(kind, by, inputs, before)
   if rollout then
     message.after = redis.sha1hex(mark())
     if rollout ~= '' then
@@ -166,7 +177,7 @@ end
 -- Tells the master about a changed member. `stored` is the member as JSON, or '""' if it was removed.
 local function member_changed(id, stored)
   local revision = redis.call('HINCRBY', RECORD, '_members_revision', 1)
-  redis.call('PUBLISH', MEMBERS_CHANNEL, '{"kind":"member","id":' .. cjson.encode(id)
+  publish_json(MEMBERS_CHANNEL, '{"kind":"member","id":' .. cjson.encode(id)
     .. ',"members_revision":"' .. text(revision) .. '","member":' .. stored .. '}')
 end
 

@@ -123,7 +123,7 @@ local again = known and known.token == request.token
 local incarnation = again and known.incarnation
 if not again then
   local newest = math.max(tonumber(own._incarnations or '0'), tonumber(request.incarnation))
-  incarnation = text(newest + 1)
+  incarnation = text(next_number(newest))
   put({_incarnations = incarnation})
 end
 local membership = rule == '' and 'serving' or 'standby'

@@ -32,7 +32,7 @@ end
 if own._master_token ~= request.token then
   put({_master_token = request.token})
   local known = math.max(tonumber(record.epoch), tonumber(request.epoch_floor))
-  local epoch = known + 1
+  local epoch = next_number(known)
   if record.identity ~= identity then
     -- Another server may be in use as the store, too, so a random gap keeps their epochs apart.
     local drawn = 0

@@ -123,6 +123,6 @@ local rollout = changes_known and request.rollout or nil
 is_routine = request.is_routine == '1'
 local message = write(new, request.kind, record.master, request.inputs, rollout)
 if rollout then
-  return {'changed', identity, replicas, message} -- the master gets the same changes as the others
+  return {'changed', identity_with_receipt, replicas, message} -- the master gets the same changes as the others
 end
 return reply('done')

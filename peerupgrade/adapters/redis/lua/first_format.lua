@@ -22,7 +22,7 @@ end
 
 -- Older releases had another id of the server process.
 local before = string.gsub(identity, ':.*', ':')
-  .. string.match(replication, 'master_replid:(%x+)')
+  .. (id_in(replication, 'master_replid:') or '')
 local new = cjson.decode(ARGV[2])
 for _, name in ipairs({'identity', '_unverified_identity'}) do
   if new[1][name] == before then

@@ -5,7 +5,7 @@
 -- one.
 -- KEYS: record, members, and those of _data.
 -- ARGV: id, incarnation, generation, revision of the raise, layout, collection, and run id of the
--- server, separated by blanks; then for each change: key, format or '' to delete, payload,
+-- server or 'anonymous', separated by blanks; then for each change: key, format or '' to delete, payload,
 -- milliseconds to live or 0, expected stamp or ''.
 local id, incarnation, generation, raised_revision, layout, collection, process =
   string.match(ARGV[1], '^(%S+) (%S+) (%S*) (%S+) (%S+) (%S+) (%S+)$')
@@ -41,9 +41,13 @@ end
 
 -- Readers may know stamps of writes that this server process has lost, so none is used again. If a
 -- collection is missing in a cluster that is not new, all of it may be lost.
+-- An anonymous store may have lost writes at any moment, so its stamps keep up with the microseconds.
 local function skip_forgotten_stamps()
   local skipped = LOST_MAX
-  if redis.call('HEXISTS', ABOUT, 'stamp') == 0 then
+  if process == 'anonymous' then
+    redis.call('SADD', COLLECTIONS, collection)
+    skipped = math.max(0, time[1] * 1e6 + time[2] - (redis.call('HGET', ABOUT, 'stamp') or 0))
+  elseif redis.call('HEXISTS', ABOUT, 'stamp') == 0 then
     redis.call('SADD', COLLECTIONS, collection)
     local age_ms = now_ms - (redis.call('HGET', KEYS[1], 'created_at_ms') or now_ms)
     skipped = tonumber(layout) * 2 ^ 40 + (age_ms > YOUNG_MS and age_ms or 0)
@@ -73,7 +77,7 @@ for i = 2, #ARGV, 5 do
     end
   end
 end
-local answer, gave_last_stamp = {'written'}, redis.call('HGET', ABOUT, 'process') == process
+local answer, gave_last_stamp = {'written'}, process ~= 'anonymous' and redis.call('HGET', ABOUT, 'process') == process
 for i = 2, #ARGV, 5 do
   local key, format, ttl_ms = ARGV[i], ARGV[i + 1], ARGV[i + 3]
   if format == '' then

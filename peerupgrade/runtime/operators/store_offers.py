@@ -1,0 +1,52 @@
+"""The checks of `peerupgrade doctor` that find out what a hosted or compatible store offers."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+
+from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
+from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.receipts import IDENTIFY
+from peerupgrade.adapters.redis.requirements import require_commands
+from peerupgrade.api.node_view import Finding
+from peerupgrade.core.model.receipts import is_anonymous
+from peerupgrade.errors import PeerUpgradeError
+
+_GUIDE = "see what is weaker there: peerupgrade guide guarantees"
+_IDENTIFIED = Finding("ok", "store", "it says who it is, so each restart and failover is noticed")
+_ANONYMOUS = Finding(
+    "warning",
+    "store",
+    "it is anonymous: scripts cannot learn its identity, so lost writes are noticed only by what"
+    " the nodes remember",
+    f"if it has a replica and WAIT, set min_replicas = 1; {_GUIDE}",
+)
+_NO_WAIT = Finding(
+    "warning",
+    "store",
+    "it refuses WAIT, so a failover can lose the latest decisions",
+    f"leave min_replicas at 0; {_GUIDE}",
+)
+
+
+async def check_offers(link: RedisLink, keys: Keys) -> list[Finding]:
+    """Report the commands that the store lacks, and how its lost writes are noticed."""
+    try:
+        with redis_errors(link.url, "examine it"):
+            async with aclosing(await link.connect()) as line:
+                await require_commands(line, link.url, keys)
+                (identity,) = await line.run(IDENTIFY, [keys.record])
+                mode = _ANONYMOUS if is_anonymous(identity) else _IDENTIFIED
+                return [mode, _NO_WAIT] if await _lacks_wait(line) else [mode]
+    except PeerUpgradeError as error:
+        return [Finding("error", "store", error.message, error.hint)]
+
+
+async def _lacks_wait(line: Line) -> bool:
+    try:
+        await line.ask("WAIT", 0, 1)
+    except ReplyError as error:
+        return error.lacks_command
+    return False
