@@ -27,6 +27,7 @@ PROGRAMS = {
     "kube-apiserver": ("kubernetes-server=1.34.3", "kube-apiserver"),
     "kube-controller-manager": ("kubernetes-server=1.34.3", "kube-controller-manager"),
     "kubectl": ("kubernetes-client=1.34.3", "kubectl"),
+    "kvrocks": ("kvrocks=2.14.0", "kvrocks"),
     "mongodb-7.0": ("mongodb=7.0.34", "mongod"),
     "mongodb-8.0": ("mongodb=8.0.23", "mongod"),
     "redis-6.2": ("redis-server=6.2.5", "redis-server"),

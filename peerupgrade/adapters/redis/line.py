@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, TypeAlias, cast
 
-from hiredis import PushNotification, Reader, pack_command
+from hiredis import Reader, pack_command
 
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.scripts import Script
@@ -169,7 +169,8 @@ class Line(asyncio.Protocol):
 
     def received(self, reply: Any) -> None:
         """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command."""
-        if isinstance(reply, PushNotification) and reply[0] == "message":
+        # Kvrocks sends messages as ordinary arrays. No reply to a node begins with that word.
+        if isinstance(reply, list) and reply and reply[0] == "message":
             _, channel, text = reply
             for receive in tuple(self._receivers[channel]):
                 receive(text)

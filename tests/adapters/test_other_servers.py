@@ -1,0 +1,52 @@
+"""Servers and proxies that are not quite Redis."""
+
+import contextlib
+
+import pytest
+
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.redis.preflight import preflight, problems
+from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
+from peerupgrade.runtime.visitor import Visitor
+from tests.support.operator_client import url_without
+from tests.support.server import answering
+from tests.support.store_link import link_to
+
+pytestmark = pytest.mark.asyncio
+
+
+@pytest.mark.parametrize(
+    ("pong", "error"),
+    [
+        (b"+PONG\r\n", ConfigError),
+        (b"-NOAUTH Authentication required\r\n", ConfigError),
+        (b"-ERR max number of clients reached\r\n", UnavailableError),
+        (b"", UnavailableError),
+    ],
+)
+async def test_a_proxy_without_hello_is_told_from_a_server_that_is_down(pong, error):
+    async def serve(reader, writer):
+        if b"HELLO" not in await reader.read(1000) and pong:
+            writer.write(pong)
+            await reader.read(1000)
+        writer.close()
+
+    async with answering(serve) as port:
+        with pytest.raises(error, match="twemproxy" if error is ConfigError else "closed"):
+            await link_to(f"redis://127.0.0.1:{port}", "a").connect()
+
+
+@pytest.mark.parametrize("denied", [(), ("info", "config")])
+async def test_neither_volatile_eviction_nor_secrecy_is_a_flaw(denied, tmp_path):
+    extra = ["maxmemory 64mb", "maxmemory-policy volatile-lru"]
+    async with EmbeddedServer(tmp_path, extra_config=extra) as server:
+        link = link_to(await url_without(server.url, *denied), "a")
+        async with contextlib.aclosing(await link.connect()) as line:
+            assert problems(await preflight(line)) == []
+
+
+async def test_a_command_says_why_no_cluster_can_form(tmp_path):
+    async with EmbeddedServer(tmp_path) as server:
+        with pytest.raises(NotFoundError, match=r"no cluster 'a'; .* XADD for streams"):
+            async with Visitor(await url_without(server.url, "xadd"), "a"):
+                pass
