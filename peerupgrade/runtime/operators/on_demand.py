@@ -80,7 +80,8 @@ def _load(name: str) -> None:
     except ImportError as error:
         raise UnavailableError(
             f"the code that answers operators cannot be loaded ({error}); the program's files may"
-            " have been removed or replaced since it started",
+            " have been removed or replaced since it started, or peerupgrade was installed with"
+            " --no-deps",
             hint=hint,
         ) from error
 
