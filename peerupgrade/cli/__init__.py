@@ -224,16 +224,22 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
     return convert(kind, tokens)
 
 
+def _print_traceback(error: Exception) -> None:
+    import traceback
+
+    print(masked("".join(traceback.format_exception(error))), end="", file=sys.stderr)
+
+
 def _report_error(error: PeerUpgradeError) -> int:
     if _debugging():
-        sys.excepthook(type(error), error, error.__traceback__)
+        _print_traceback(error)
     print(f"peerupgrade: {pasteable(' '.join(str(error).split()))}", file=sys.stderr)
     return error.exit_code
 
 
 def _report_bug(error: Exception) -> int:
     if _debugging():
-        sys.excepthook(type(error), error, error.__traceback__)
+        _print_traceback(error)
     if not IS_POSIX:  # the command has probably used something that Windows lacks
         return _report_error(unsupported("this command"))
     text = masked(" ".join(f"{type(error).__name__}: {error}".split()))

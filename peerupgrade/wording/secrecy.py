@@ -15,12 +15,22 @@ _NAMES = (
     r"(?<!unexpected )(?:password|passwd|passphrase|secret|token|api[_-]?key|access[_-]?key"
     r"|private[_-]?key|credentials?|cookie)(?![_-]?(?:file|name|path)\b)"
 )
+_STORE = r"\b(?:redis|valkey|unix)s?(?:\+\w+)?:/{1,2}+"
 _VALUE = r"""(?:"[^"]*"|'[^']*'|[^\s,;&"']+)"""
 _NO_SENTENCE = r"(?![ \t]+[a-z/]+[ \t]+[a-z])"  # as in `/run/token: No such file`
 _RANDOM = r"(?=\S*[\d_~+/=]|\S{16})"  # no word of a sentence
 # They are compiled on first use, because most programs never log anything that looks like a secret.
 _PATTERNS = (
     (r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", MASK),
+    # The URL of a store, whose password may have any character unescaped, even a space.
+    (rf"({_STORE}\S{{0,2000}}?[?&]\w*password=)(?!\*{{3}})\S+", rf"\1{MASK}"),
+    (
+        rf"({_STORE})(?![^\s/?#@:]*:\*{{3}}@|/[^\s:]*+(?:\s|$))"
+        r"(?:/?[\w.%-]*:(?![0-9]+\b)(?:\S{0,200} ){1,3})?\S{0,2000}@",
+        rf"\1{MASK}@",
+    ),
+    # The same without its scheme, as in :password@host:6379.
+    (r"(?<![^\s\"'=])[\w.%-]*:(?!/)\S{1,200}@(?=[\w.-]+:[0-9]{2,5}\b)", f"{MASK}@"),
     # https://user:password@host and https://token@host, unless the password is masked.
     (r"(?<=://)(?![^\s/?#@:]*:\*{3}@)[^\s/?#]*@", f"{MASK}@"),
     # The same for a password with a slash; http://host:80/@path has no password.
@@ -40,7 +50,7 @@ _PATTERNS = (
 )
 
 # Every text in which one of the patterns finds something also contains one of these.
-_HINTS = re.compile("://|-u|auth|bearer|cookie|credential|key|pass|pwd|secret|token", re.IGNORECASE)
+_HINTS = re.compile("@|-u|auth|bearer|cookie|credential|key|pass|pwd|secret|token", re.IGNORECASE)
 
 _configured: set[str] = set()
 

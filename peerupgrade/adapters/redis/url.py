@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from ssl import TLSVersion
 from typing import Literal
-from urllib.parse import SplitResult, quote, unquote, urlsplit
+from urllib.parse import SplitResult, quote, unquote
 
 from peerupgrade.errors import ConfigError
 from peerupgrade.reading.texts import warn_once
@@ -46,6 +46,7 @@ _IGNORED_OPTION = re.compile(
 _OTHER_TLS_OPTION = re.compile(r"ssl(_[a-z_]+)?")
 _FALSE = ("0", "f", "false", "n", "no")  # as in redis-py
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+(?:%[\w.%-]+)?)\]|([^:\[\]${}]+))(?::([0-9]{1,5}))?")
+_HOST = re.compile(r"[\w.-]+|[0-9A-Fa-f:.]+(%[\w.-]+)?")
 _PORT = 6379
 _SENTINEL_PORT = 26379
 
@@ -96,6 +97,10 @@ class StoreUrl:
         return any(not (is_loopback(host) or is_wildcard(host)) for host, _ in self.hosts)
 
     def __str__(self) -> str:
+        # A password with unescaped characters, or in the wrong place, ends up in other parts.
+        has_odd_host = not all(_HOST.fullmatch(host) for host, _ in self.hosts)
+        if has_odd_host or "@" in self.service or "@" in self.path.partition(":")[2]:
+            return f"{self.redacted.partition('://')[0]}://..."
         return self.redacted
 
     def at(self, address: Address | None) -> StoreUrl:
@@ -131,12 +136,9 @@ def parse_store_url(url: str) -> StoreUrl:
             hint=f"start it with one of {', '.join(f'{name}://' for name in _SCHEMES)}",
         )
     kind, tls = _SCHEMES[scheme]
-    try:
-        split_url = urlsplit(f"{scheme}://{rest}")
-    except ValueError as error:  # wrong brackets
-        raise _bad(scheme, f"cannot be read ({error})", "write an IPv6 address as [::1]") from error
-    if split_url.fragment or "#" in url:
+    if "#" in rest:
         raise _bad(scheme, "contains '#'", "write %23 for a '#' in a password")
+    split_url = _split(scheme, rest)
     userinfo, _, hosts = split_url.netloc.rpartition("@")
     username, password = _credentials(scheme, userinfo)
     options = _options(scheme, (*_OPTIONS[kind], *(_TLS_OPTIONS if tls else ())), split_url)
@@ -163,6 +165,16 @@ def parse_store_url(url: str) -> StoreUrl:
         sentinel_password=options.get("sentinel_password", ""),
     )
     return _with_tls(scheme, parsed, options) if tls else parsed
+
+
+def _split(scheme: str, rest: str) -> SplitResult:
+    """Split what follows the scheme of a URL.
+
+    `urlsplit` would take brackets in a password for an IPv6 address, and quote them in its error.
+    """
+    place, _, query = re.sub("[\t\r\n]", "", rest).partition("?")
+    netloc, slash, path = place.partition("/")
+    return SplitResult(scheme, netloc, slash + path, query, "")
 
 
 def _with_tls(scheme: str, url: StoreUrl, options: Mapping[str, str]) -> StoreUrl:
