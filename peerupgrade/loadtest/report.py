@@ -118,6 +118,8 @@ def _text(x: float, y: float, words: str) -> str:
 
 
 def _duration(ms: float) -> str:
+    if ms < 0.1:
+        return "under 0.1 ms" if ms else "not measured"
     return f"{ms / 1000:.1f} s" if ms >= 1000 else f"{ms:.0f} ms" if ms >= 10 else f"{ms:.1f} ms"
 
 

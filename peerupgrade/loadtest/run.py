@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 from peerupgrade.loadtest.crowd import (
@@ -48,6 +49,9 @@ class LoadTestResult:
         confirmed_ms: The time from the last node's upgrade until every node had confirmed its
             switch.
         state_in_memory: Whether the nodes saved their state in memory instead of on a disk.
+        median_ms, p99_ms: The median and the 99th percentile of `raise_ms`.
+        unmeasured: The stages that ended before the previous one, so that their time is given as 0.
+        exceeded: A sentence for each of the caller's limits that was exceeded.
     """
 
     nodes: int
@@ -63,6 +67,25 @@ class LoadTestResult:
     nodes_max: int
     confirmed_ms: Sequence[float] = ()
     state_in_memory: bool = False
+    median_ms: float = 0.0
+    p99_ms: float = 0.0
+    unmeasured: Sequence[str] = ()
+    exceeded: Sequence[str] = ()
+
+    def judged(self, max_median_ms: float | None, max_p99_ms: float | None) -> LoadTestResult:
+        """Return the result with its overall figures, compared with the limits that are given."""
+        median_ms = statistics.median(self.raise_ms)
+        p99_ms = sorted(self.raise_ms)[math.ceil(len(self.raise_ms) * 0.99) - 1]
+        limits = (("median", median_ms, max_median_ms), ("99th percentile", p99_ms, max_p99_ms))
+        exceeded = [
+            f"The {name} is {took_ms:.1f} ms, which is above the limit of {limit_ms:g} ms."
+            for name, took_ms, limit_ms in limits
+            if limit_ms is not None and took_ms > limit_ms
+        ]
+        unmeasured = [name for name, took_ms in self.stages_ms.items() if not took_ms]
+        return replace(
+            self, median_ms=median_ms, p99_ms=p99_ms, unmeasured=unmeasured, exceeded=exceeded
+        )
 
 
 async def run_load_test(

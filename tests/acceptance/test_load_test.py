@@ -148,3 +148,21 @@ def test_the_stages_after_the_switch_are_marked_and_every_colour_is_explained():
     boxes = ET.fromstring(report.picture(result)).findall("{*}rect")[1:]
     bars, legend = boxes[: len(report.STAGES)], boxes[len(report.STAGES) :]
     assert {box.get("fill") for box in bars} == {box.get("fill") for box in legend}
+
+
+@pytest.mark.parametrize(
+    ("limits", "status"),
+    [
+        ("--max-median-ms 101 --max-p99-ms 198", 0),
+        ("--max-median-ms 100", 5),
+        ("--max-p99-ms 197", 5),
+    ],
+)
+def test_limits_decide_the_exit_code(limits, status, monkeypatch, capsys):
+    stages_ms = {stage.name: float(stage.name != "commit") for stage in report.STAGES}
+    result = LoadTestResult(2, 1, 1.0, [*range(200, 0, -1)], [1.0], stages_ms, 0, 0, 0, 2, 0)
+    monkeypatch.setattr("peerupgrade.cli.test.load_test._run_with_progress", lambda *_: result)
+    assert main(["load-test", "-o", "json", *limits.split()]) == status
+    found = json.loads(capsys.readouterr().out)
+    assert (found["median_ms"], found["p99_ms"], found["unmeasured"]) == (100.5, 198, ["commit"])
+    assert ("the master commits the new version", "not measured") in report.stage_rows(result)

@@ -90,6 +90,7 @@ def typed(page):
 
 COMMANDED = [page for page in PAGES if any(not block.file for block in typed(page))]
 MARKS = {
+    "load-test": pytest.mark.trial,
     "guarantees": pytest.mark.trial,
     "store": pytest.mark.skipif(
         not shutil.which("redis-server"), reason="apt install redis-server"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import getpass
 import os
 import socket
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any, Literal, TypeAlias
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
@@ -33,6 +33,9 @@ def flag(text: str, **more: Any) -> Parameter:
 
 
 AsJson: TypeAlias = Annotated[bool, flag("Print one JSON object at the end.")]
+Output: TypeAlias = Annotated[
+    Literal["table", "json"], Parameter(name=("--output", "-o"), help="Output format.")
+]
 Processes: TypeAlias = Annotated[
     int | None,
     Parameter(

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import Output
 from peerupgrade.cli.terminal.interruption import run_until_signal
 from peerupgrade.cli.terminal.show import print_item, print_message, print_table, print_value
 from peerupgrade.cli.terminal.values import plain
@@ -59,9 +60,7 @@ def upgrade_test(  # noqa: PLR0913
         float | None,
         _option("Seconds that each command may take.", "600", validator=Number(gt=0, lte=1e6)),
     ] = None,
-    output: Annotated[
-        Literal["table", "json"], Parameter(name=("--output", "-o"), help="Output format.")
-    ] = "table",
+    output: Output = "table",
 ) -> int:
     """Run your own check against two releases, at each stage of a rolling deploy.
 
