@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     )
     from peerupgrade.runtime.node import Node
     from peerupgrade.runtime.program.hook_callbacks import StepContext
+    from peerupgrade.runtime.program.peers import Peer
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
@@ -60,6 +61,7 @@ __all__ = [
     "NodeError",
     "NotFoundError",
     "Notification",
+    "Peer",
     "PeerUpgradeError",
     "Probing",
     "ProgramError",
@@ -85,6 +87,7 @@ _HOMES = {
     "Collection": "peerupgrade.data.collection",
     "Node": "peerupgrade.runtime.node",
     "Notification": "peerupgrade.core.explain.notifications",
+    "Peer": "peerupgrade.runtime.program.peers",
     "Probing": "peerupgrade.runtime.node",
     "Record": "peerupgrade.data.collection",
     "Settings": "peerupgrade.settings",

@@ -24,7 +24,7 @@ from peerupgrade.guide import heading_id
 IMPORTED = {
     "peerupgrade": (
         *("Node", "Settings", "Collection", "Record", "StepContext", "TurnContext"),
-        *("Check", "Probing", "Notification", "BuiltInSteps", "Client"),
+        *("Check", "Probing", "Peer", "Notification", "BuiltInSteps", "Client"),
     ),
     "peerupgrade.integrations.aiohttp": ("add_node",),
     "peerupgrade.integrations.asgi": ("NodeMiddleware",),
@@ -46,17 +46,22 @@ IMPORTED = {
 }
 # Class -> classes that users only get from its methods, as "module:name".
 _RETURNED = {
-    "Node": ("peerupgrade.core.explain.node_status:NodeStatus",),
+    "Node": (
+        "peerupgrade.core.explain.node_status:NodeStatus",
+        "peerupgrade.runtime.operators.operations:Operations",
+    ),
     "Collection": ("peerupgrade.data.collection:WriteBatch",),
 }
 _NOT_CREATED_BY_USERS = {
     *("Collection", "Record", "StepContext", "TurnContext", "Notification", "BuiltInSteps"),
-    *("NodeStatus", "WriteBatch"),
+    *("NodeStatus", "Operations", "Peer", "WriteBatch"),
 }
 _CALLED_BY_FRAMEWORKS = {"NodeMiddleware", "VirtualTimeLoop"}  # their methods are left out
 # Other modules of the package call these; programs do not.
 _INTERNAL = {
     *("Collection.write", "Collection.announce_types", "Probing.failures_tolerated"),
+    *("Operations.measurements", "Operations.call_roll", "Operations.read_scheme"),
+    *("Operations.failing_commands", "Operations.lowest_supported_by"),
     *("Backlog.add_schedule", "Backlog.forget", "Backlog.forget_schedules"),
 }
 _SECTION = re.compile(r"^(?:Args|Attributes|Returns|Yields|Raises):$", re.MULTILINE)

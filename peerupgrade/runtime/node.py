@@ -53,6 +53,7 @@ from peerupgrade.wording.secrecy import keep_secret
 if TYPE_CHECKING:
     from peerupgrade.runtime.life.standalone import Standalone
     from peerupgrade.runtime.operators.operations import Operations
+    from peerupgrade.runtime.program.peers import Peer
 
 _DEFAULT_PROBING = Probing()
 
@@ -339,7 +340,8 @@ class Node(OldNode):
     def status(self) -> NodeStatus:
         """Return this node's state, such as its versions and whether it serves.
 
-        The store is not asked.
+        The store is not asked. Unlike `node.acting`, the versions in the result are no strings, so
+        compare them as in `str(node.status().acting) == "1.0"`.
         """
         if (standalone := self._without_run) is not None:
             return standalone.status(self._declared.config.id)
@@ -348,6 +350,27 @@ class Node(OldNode):
         if standalone is not None and standalone.pinned is not None:
             return replace(status, acting=standalone.pinned, operating=standalone.pinned)
         return status
+
+    async def peers(self) -> tuple[Peer, ...]:
+        """Return the other nodes of the cluster, except observers, in the order of their names.
+
+        The store says who is a member. Heartbeats say how each one is, if the nodes gossip.
+
+        Raises:
+            UnavailableError: The node has not started, or knows of no peer while the store is down.
+        """
+        from peerupgrade.runtime.life.peer_watch import read_peers
+
+        if self.settings.standalone:
+            return ()
+        started = self._process.started()
+        return await started.inside(read_peers(started))
+
+    def watch_peers(self) -> AsyncIterator[tuple[Peer, ...]]:
+        """Yield the result of `peers` now and after each change, until the started node stops."""
+        from peerupgrade.runtime.life.peer_watch import watch_peers
+
+        return watch_peers(self._process.started())
 
     @property
     def operations(self) -> Operations:

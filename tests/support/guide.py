@@ -11,6 +11,7 @@ _PAGES = (
     "embedding",
     "frameworks",
     "job-queues",
+    "peers",
     "shared-data",
     "sql",
     "testing",

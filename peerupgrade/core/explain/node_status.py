@@ -31,6 +31,9 @@ _HEARTBEAT_MISSING_S = 10.0
 class NodeStatus(OldNodeStatus, frozen=True):
     """The state of a node at one moment.
 
+    Its versions are objects that can be ordered, and never equal a string. Write
+    `str(status.acting) == "1.0"`, or use `node.acting`, which is a string.
+
     Attributes:
         installed, lowest: The installed release, and the oldest version that it supports.
         acting: The acting version as this node knows it; None before the cluster has formed.
