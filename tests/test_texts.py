@@ -48,7 +48,6 @@ OWN_FILES = {
     "adapters/redis/dial.py": "checks the size of files that OpenSSL reads",
     "cli/commands.py": "the list of commands in the package",
     "cli/look_up/templates.py": "templates in the package",
-    "cli/reference.py": "the guide",
     "cli/run/init.py": "the unit in the package",
     "guide/__init__.py": "the guide",
     "testing/gates.py": "Python modules, which declare their encoding",

@@ -12,13 +12,13 @@ from markdown_it import MarkdownIt
 
 import peerupgrade
 import peerupgrade.testing
-from peerupgrade.cli.index import index
-from peerupgrade.cli.library_reference import IMPORTED
-from peerupgrade.cli.reference import TABLES, with_tables
 from peerupgrade.compat.names import EXPORTS
 from peerupgrade.guide import contents, heading_id, page, topics
 from peerupgrade.guide.html import html_page
 from peerupgrade.sim.checks.coverage import INVARIANTS
+from scripts._reference.command_list import index
+from scripts._reference.library import IMPORTED
+from scripts._reference.tables import TABLES, with_tables
 from tests.guide.blocks import PAGES, ROOT, blocks
 
 

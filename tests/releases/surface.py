@@ -19,7 +19,6 @@ from peerupgrade.api.openapi import _subclasses, document
 from peerupgrade.api.structs.base import Response
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
-from peerupgrade.cli.reference import _response, _type
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.history import HistoryKind
@@ -32,6 +31,7 @@ from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
 from peerupgrade.errors import ExitCode
 from peerupgrade.reading.declarations import expected
+from scripts._reference.tables import _response, _type
 from tests.support.formats import released_name
 
 REQUIRED, OPTIONAL = "required", "optional"

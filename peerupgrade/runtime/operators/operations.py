@@ -92,7 +92,8 @@ _NEED_CONNECTIONS = (
 class Operations:
     """The reports and commands that one node offers to operators.
 
-    It implements `api.node_view.NodeView`.
+    Get it as `node.operations`, and use it in the event loop of the node. The HTTP interface is
+    built on it. For an order, such as a hold, `Client` is simpler than `submit`.
 
     Attributes:
         links: The objects that open connections to each server that takes part in electing the

@@ -19,7 +19,6 @@ from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.openapi import document
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
-from peerupgrade.cli.library_reference import library
 from peerupgrade.cli.options.strategy import option_name
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.history import HistoryKind
@@ -31,6 +30,7 @@ from peerupgrade.reading.declarations import Declaration, expected
 from peerupgrade.reading.sources import variable_name
 from peerupgrade.sim.checks.coverage import INVARIANTS
 from peerupgrade.wording.described import Described
+from scripts._reference.library import library
 
 _TABLE = re.compile(r"(<!-- table: (\S+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 _ERROR = re.compile(r"When: (.*?)\s+State after: (.*?)\s+What to do: (.*)", re.DOTALL)

@@ -1,0 +1,1 @@
+"""The code of `scripts/reference`, which generates the reference pages and the list of commands."""
